@@ -29,6 +29,8 @@ const OVERRIDE_LABEL: &str = "accept-loss:";
 /// How many states of each kind a new node tries before it is ready, and how long it waits for them.
 const SAMPLE_SIZE: usize = 16;
 const MAX_WAIT: Duration = Duration::from_secs(3);
+/// After this many failures that count, the node refuses the whole kind.
+const FAILURES_OF_A_KIND: usize = 2;
 /// How many failures the node remembers in all, so that its refusals fit a frame.
 const MAX_FAILURES: usize = 256;
 /// The pause before a refused child is tried again. It doubles with each try.
@@ -41,7 +43,7 @@ pub(crate) struct Trials {
     probation: Probation,
     /// The kinds for whose states a new node does not wait.
     stateless_kinds: BTreeSet<Kind>,
-    /// How many states of each kind have passed during the probation.
+    /// How many states of each kind have passed.
     passed: BTreeMap<Kind, usize>,
     /// The successors that have a state and have yet to begin serving, each with that state's origin.
     pending: BTreeMap<u64, Option<Origin>>,
@@ -76,8 +78,9 @@ struct Wait {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Origin {
     pub(crate) node: NodeId,
-    /// Whether a failure on the state speaks against this node's release. A newer node may have a bad release itself.
-    pub(crate) is_older: bool,
+    /// Whether a failure on the state speaks against this node's release. A newer node may have a bad release itself,
+    /// and a state on which another node has failed may be corrupt.
+    pub(crate) is_trusted: bool,
     /// Whether that node has failed on the state too, and has only passed it on.
     pub(crate) has_failed: bool,
 }
@@ -191,8 +194,10 @@ impl Trials {
         self.child_changed(key);
         let Some(start) = site.registry.winner(key) else { return };
 
-        if has_passed && self.probation != Probation::Over {
-            *self.passed.entry(start.spec.kind.clone()).or_default() += 1;
+        if has_passed {
+            let passed = self.passed.entry(start.spec.kind.clone()).or_default();
+            self.is_review_due |= *passed == 0 && self.failed.contains_key(&start.spec.kind);
+            *passed = passed.saturating_add(1);
         }
         self.stop_awaiting(&start.spec.kind, key);
     }
@@ -220,7 +225,12 @@ impl Trials {
         self.stop_awaiting(&start.spec.kind, key);
 
         let others = self.failed.values().flat_map(|failed| failed.failures.keys());
-        if others.filter(|other| *other != key).count() >= MAX_FAILURES {
+        let is_full = others.filter(|other| *other != key).count() >= MAX_FAILURES;
+        let counts = origin.is_trusted && !origin.has_failed;
+
+        // The failures of other kinds must not hide those that decide on this kind.
+        let counted = self.failed.get(&start.spec.kind).map_or(0, FailedKind::counted);
+        if is_full && !(counts && counted < FAILURES_OF_A_KIND) {
             return false;
         }
 
@@ -236,7 +246,7 @@ impl Trials {
         }
 
         let has_counted = failed.failures.get(key).is_some_and(|earlier| earlier.counts);
-        let counts = has_counted || origin.is_older && !origin.has_failed;
+        let counts = counts || has_counted;
         let needs_way_back = holder == site.me.node;
         failed
             .failures
@@ -280,13 +290,13 @@ impl Trials {
             }
 
             let mut diverted = failed.follow_states(now, site, &self.pending);
-            let is_only_state = self.probation == Probation::Failed && !self.passed.contains_key(kind);
-            let counted = failed.failures.values().filter(|failure| failure.counts).count();
-            let is_whole = counted >= if is_only_state { 1 } else { 2 };
+            let has_taken_others = self.passed.contains_key(kind);
+            let is_only_state = self.probation == Probation::Failed && !has_taken_others;
+            let is_whole = failed.counted() >= if is_only_state { 1 } else { FAILURES_OF_A_KIND };
             diverted.extend(failed.retry_if_due(now, site, is_whole, &has_way_back));
 
             if !accepts_loss(site, kind) {
-                verdict.refusals.extend(failed.refusal(kind, is_whole));
+                verdict.refusals.extend(failed.refusal(kind, is_whole, has_taken_others));
                 verdict.diverted.append(&mut diverted);
             }
         }
@@ -294,7 +304,6 @@ impl Trials {
 
         if self.probation == Probation::Failed && !verdict.refusals.iter().any(|refusal| refusal.is_whole) {
             self.probation = Probation::Over;
-            self.passed.clear();
         }
         Some(verdict)
     }
@@ -342,7 +351,11 @@ impl FailedKind {
         self.failures.iter().min_by_key(|(_, failure)| !failure.counts)
     }
 
-    fn refusal(&self, kind: &Kind, is_whole: bool) -> Option<Refusal> {
+    fn counted(&self) -> usize {
+        self.failures.values().filter(|failure| failure.counts).count()
+    }
+
+    fn refusal(&self, kind: &Kind, is_whole: bool, has_taken_others: bool) -> Option<Refusal> {
         let (_, example) = self.example()?;
         let mut children: Vec<ChildId> = self.failures.keys().map(|key| key.id.clone()).collect();
         children.sort_unstable();
@@ -353,6 +366,7 @@ impl FailedKind {
             reason: example.reason.clone(),
             children,
             is_whole,
+            has_taken_others,
             retried: retried.map(|key| key.id.clone()),
         })
     }

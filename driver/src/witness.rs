@@ -54,6 +54,9 @@ pub trait Witness: Debug + Send + Sync {
         false
     }
 
+    /// A get-or-start has found this child in the node's registry.
+    fn child_found(&self, _id: &ChildId) {}
+
     /// The present task sends an encoded message. The witness stands for the way to the child and back, so it may lose
     /// the message or the reply.
     fn carry<'a>(&'a self, _message: Outgoing<'a>, transmission: Transmission<'a>) -> Transmission<'a> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use driver::core::config::{HubConfig, Migration};
 use driver::core::spec::Restart;
+use driver::leaving::leave_without_signals;
 use driver::{Child, ChildError, ChildSpec, Context, Hub, NodeHandle, NotReady, ServeCause, SpecExt, State};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
@@ -30,6 +31,8 @@ enum Release {
     NewFieldWhile(Arc<AtomicBool>),
     /// Cannot decode the first state that it meets, however often that state is offered.
     OneOdd(std::sync::OnceLock<driver::ChildId>),
+    /// Cannot decode the states of the first two lots.
+    TwoOdd,
     DatabaseDown,
     SlowStart,
     /// `begin_serving` fails this often, by a panic and by `Context::fail` in turn.
@@ -111,6 +114,7 @@ impl Child for Lot {
             Release::NewFieldWhile(is_set) if is_set.load(Ordering::Relaxed) => as_new,
             Release::OtherType => state.read().map(|OtherLot { offers }| self.bids = offers),
             Release::OneOdd(odd) if odd.get_or_init(|| ctx.id().clone()) == ctx.id() => as_new,
+            Release::TwoOdd if ["lot0", "lot1"].contains(&ctx.id().as_str()) => as_new,
             Release::DatabaseDown => state.read::<Self>().and(Err(ChildError::new("the database is down"))),
             _ => state.read().map(|state| *self = state),
         }
@@ -312,6 +316,80 @@ async fn the_last_node_that_can_take_a_kind_keeps_its_children_or_counts_them() 
             assert_eq!(n1.leave(Duration::from_secs(1)).await, Ok(20), "{swap:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_corrupt_states_cost_a_leave_no_other_state() {
+    for swap in swaps() {
+        let network = Network::default();
+        let (n1, old) = open(&network, "n1", &swap, Release::Sound).await;
+        let (_n2, new) = open(&network, "n2", &swap, Release::TwoOdd).await;
+        new.ready().await.unwrap();
+        new.operator().cordon().await.unwrap();
+        start_lots(&old, 0..60).await;
+
+        let target = new.member().node.clone();
+        for lot in ["lot2", "lot0", "lot1"] {
+            let moved = old.operator().migrate(&id(lot), &target, Duration::from_secs(1)).await;
+            assert_eq!(moved.is_ok(), lot == "lot2");
+        }
+        halts(&new, Duration::from_secs(1)).await;
+        new.operator().uncordon().await.unwrap();
+
+        assert_eq!(n1.leave(Duration::from_secs(15)).await, Ok(2), "{swap:?}");
+        assert_eq!(lost_lots(&new, 0..60).await, 2, "{swap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_corrupt_states_do_not_make_every_node_unready() {
+    let network = Network::default();
+    let (_n1, old) = open(&network, "n1", &HOT, Release::Sound).await;
+    start_lots(&old, 0..40).await;
+
+    let mut others = Vec::new();
+    for name in ["n2", "n3", "n4", "n5"] {
+        others.push(open(&network, name, &HOT, Release::TwoOdd).await);
+        sleep(Duration::from_secs(5)).await;
+    }
+
+    assert_eq!(old.operator().drain(Duration::from_secs(20)).await, Ok(2));
+    assert!(others.iter().filter(|(_, hub)| hub.readiness().is_err()).count() <= 1);
+    assert_eq!(lost_lots(&old, 0..40).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_keeps_its_states_through_retries_until_a_taker_joins() {
+    for swap in swaps() {
+        let network = Network::default();
+        let (n1, old) = open(&network, "n1", &swap, Release::Sound).await;
+        start_lots(&old, 0..20).await;
+        let (_n2, bad) = open(&network, "n2", &swap, Release::OtherType).await;
+        halts(&bad, Duration::from_secs(5)).await;
+
+        let joins_late = async {
+            sleep(Duration::from_secs(25)).await;
+            open(&network, "n3", &swap, Release::Sound).await
+        };
+        let (left, (_n3, taker)) = tokio::join!(leave_without_signals(&n1, MINUTE), joins_late);
+        assert_eq!((left, lost_lots(&taker, 0..20).await), (Ok(()), 0), "{swap:?}");
+    }
+}
+
+/// In <https://github.com/dotnet/orleans/issues/9772>, a new node placed children before it knew the others' kinds.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_just_joined_starts_a_kind_that_it_lacks_elsewhere() {
+    let network = Network::slow(Duration::from_millis(20));
+    let (_n1, old) = open(&network, "n1", &HOT, Release::Sound).await;
+    old.ready().await.unwrap();
+
+    let n2 = node(&network, "n2", &["n1"]).await;
+    let new = n2.hub(old.config().clone()).start().await.unwrap();
+    let starts = (0..LOTS).map(|lot| new.get_or_start::<Lot>(format!("lot{lot}"), ()));
+    for started in futures_util::future::join_all(starts).await {
+        started.unwrap();
+    }
+    assert_eq!(running(&old), LOTS);
 }
 
 #[tokio::test(start_paused = true)]

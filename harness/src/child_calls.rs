@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::core::driver::Reply;
+use driver::core::driver::{Reply, Request};
 use driver::core::request::CallError as Refusal;
 use driver::layer::{Outgoing, Transmission, decode};
 use driver::{CallError, ChildId, Partition, Runtime};
@@ -30,6 +30,10 @@ use crate::world::lock;
 const ONE_METHOD_IN: u64 = 4;
 /// How often in a row a fault fails its call. The longest series outlasts a usual limit on retries.
 const REPEATS: [u8; 6] = [1, 1, 1, 1, 2, 6];
+/// A call with a longer timeout gets `Gone` instead, since the scenario waits until each injected error has arrived.
+const MAX_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a series waits for its caller's next attempt, once the other faults are over.
+const SERIES_GRACE: Duration = Duration::from_secs(6);
 /// How long an error other than a timeout takes.
 const ERROR_DELAY: Duration = Duration::from_millis(1);
 
@@ -78,6 +82,8 @@ type Route = (ChildId, ChildId, String);
 pub(crate) struct CallFaults {
     /// The faults that wait for a call, by their numbers in the plan.
     armed: BTreeMap<usize, Armed>,
+    /// When the last caller gets its injected error, at the latest.
+    errors_due_at: Duration,
     /// The callers that have yet to get their injected errors.
     victims: usize,
 }
@@ -90,12 +96,21 @@ struct Armed {
 }
 
 impl CallFaults {
+    /// Ends the faults that have found no call. A series that has begun goes on.
     pub(crate) fn disarm(&mut self) {
-        self.armed.clear();
+        self.armed.retain(|_, armed| armed.route.is_some());
     }
 
-    pub(crate) fn has_victims(&self) -> bool {
-        self.victims > 0
+    /// Whether an injected error is still to come. A paused caller, or one that does not try again, ends the wait too.
+    pub(crate) fn are_under_way(&mut self, now: Duration) -> bool {
+        if self.victims > 0 && now <= self.errors_due_at + SERIES_GRACE {
+            return true;
+        }
+
+        if now > self.errors_due_at + SERIES_GRACE {
+            self.armed.clear();
+        }
+        !self.armed.is_empty()
     }
 
     /// The fault that strikes a message, with its number.
@@ -128,6 +143,16 @@ impl Cluster {
 
         self.world.platform.sleep_until(self.began_at() + self.plan.window.end).await;
     }
+}
+
+/// A node finds the children that it has started itself.
+pub(crate) fn note_starts(node: &Watcher, request: &Request) {
+    let specs = match request {
+        Request::Start { children, .. } => &children[..],
+        Request::GetOrStart { spec, .. } => std::slice::from_ref(spec),
+        _ => return,
+    };
+    lock(&node.known_children).extend(specs.iter().map(|spec| spec.id.clone()));
 }
 
 /// Implements `Witness::carry`.
@@ -191,13 +216,21 @@ impl Passage<'_> {
         log.has_tested_children = true;
 
         let hub = self.message.hub;
+        let timeout = self.message.options.timeout;
         let is_known = hub.readiness().is_ok() && lock(&self.node.known_children).contains(&self.message.to);
-        self.mishap = Some(match Mishap::ALL[fault.choose("mishap") as usize % Mishap::ALL.len()] {
+        let mishap = match Mishap::ALL[fault.choose("mishap") as usize % Mishap::ALL.len()] {
             _ if !self.is_awaited() => Mishap::LostMessage,
+            Mishap::LostReply if timeout > MAX_TIMEOUT => Mishap::GoneReply,
+            Mishap::LostMessage if timeout > MAX_TIMEOUT => Mishap::GoneMessage,
             Mishap::Locked if matches!(hub.config().partition, Partition::Divergence) => Mishap::Overloaded,
             Mishap::NotFound if is_known => Mishap::Overloaded,
             mishap => mishap,
-        });
+        };
+
+        let times_out = self.is_awaited() && matches!(mishap, Mishap::LostReply | Mishap::LostMessage);
+        let delay = if times_out { timeout } else { ERROR_DELAY };
+        faults.errors_due_at = faults.errors_due_at.max(world.now() + delay);
+        self.mishap = Some(mishap);
     }
 
     async fn run(mut self, transmission: Transmission<'_>) -> Result<Reply, CallError> {
@@ -216,7 +249,7 @@ impl Passage<'_> {
     }
 
     async fn suffer(&self, mishap: Mishap, transmission: Transmission<'_>) -> Result<Reply, CallError> {
-        let deadline = self.node.now() + self.message.options.timeout;
+        let deadline = self.node.now() + self.message.options.timeout.min(MAX_TIMEOUT);
         if mishap.is_handled() {
             let result = transmission.await;
             if !matches!(result, Ok(Reply::Call(Ok(_)) | Reply::Cast(Ok(())))) {
@@ -265,7 +298,10 @@ impl Passage<'_> {
                 return self.narrate(self.node.echo, |call| format!("gets the reply {} to {call}", text(reply)));
             }
             Ok(Reply::Call(Err(refusal)) | Reply::Cast(Err(refusal))) => refusal.clone().into(),
-            Ok(_) => return self.narrate(self.node.echo, |cast| format!("has sent {cast}")),
+            Ok(_) => {
+                lock(&self.node.known_children).insert(self.message.to.clone());
+                return self.narrate(self.node.echo, |cast| format!("has sent {cast}"));
+            }
             Err(error) => error.clone(),
         };
 

@@ -83,7 +83,7 @@ impl Cluster {
     /// Whether drawn faults are under way or still to come.
     pub(crate) fn has_faults(&self) -> bool {
         self.injecting.load(Ordering::Relaxed)
-            || lock(&self.world.call_faults).has_victims()
+            || lock(&self.world.call_faults).are_under_way(self.world.now())
             || self.world.store_faults.has_outage(self.world.now())
     }
 

@@ -85,7 +85,7 @@ pub(crate) struct State {
     pub(crate) fault_gate: Gate,
     /// When an instance last failed, or failed to start.
     pub(crate) last_failure_at: Mutex<Option<Duration>>,
-    /// The children that have answered a child of this process.
+    /// The children that this process has started or found, or that a message of its children has reached.
     pub(crate) known_children: Mutex<BTreeSet<ChildId>>,
     killed: AtomicBool,
     tasks: Mutex<Tasks>,

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use driver::core::driver::{ChildEvent, Effects, Input, Trace};
 use driver::core::{CallKey, ExitReason, Node};
 use driver::layer::{Outgoing, Question, Topic, Transmission, Witness};
-use driver::{ChildSpec, HubBuilder, HubConfig, HubId};
+use driver::{ChildId, ChildSpec, HubBuilder, HubConfig, HubId};
 
 use crate::child_calls;
 use crate::failure::Promise;
@@ -128,6 +128,10 @@ impl Witness for Watcher {
             narrator.observe_input(self, input);
         }
 
+        if let Input::Request { request, .. } = input {
+            child_calls::note_starts(self, request);
+        }
+
         lock(&self.world.history).observe_input(&self.world, self.machine, input);
         let Input::Child { hub, sequence, event } = input else { return };
         match event {
@@ -171,6 +175,10 @@ impl Witness for Watcher {
     fn fails_instance(&self) -> bool {
         let mut doomed = lock(&self.world.doomed_children);
         !doomed.is_empty() && notes::current_owner().is_some_and(|owner| doomed.remove(&*owner))
+    }
+
+    fn child_found(&self, id: &ChildId) {
+        lock(&self.known_children).insert(id.clone());
     }
 
     fn carry<'a>(&'a self, message: Outgoing<'a>, transmission: Transmission<'a>) -> Transmission<'a> {

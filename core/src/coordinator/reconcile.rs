@@ -131,7 +131,7 @@ impl Hub {
         }
 
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
-        let is_refused = || self.placement.refusing_takers(&self.site, key).is_some();
+        let is_refused = || self.placement.may_be_refused(&self.site, key);
         let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act, is_refused));
         if self.migrations.source(sequence).is_some() {
             let next = self

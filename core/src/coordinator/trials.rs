@@ -41,7 +41,7 @@ impl Hub {
         let node = self.migrations.sender_of(sequence).filter(|node| **node != self.site.me.node)?;
         Some(Origin {
             node: node.clone(),
-            is_older: self.site.is_older(node),
+            is_trusted: self.site.is_older(node) && !self.placement.has_failed_on_a_peer(&self.site, key),
             has_failed: self.placement.unreadable_reason_on(&self.site, node, key).is_some(),
         })
     }

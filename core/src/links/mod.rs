@@ -350,14 +350,16 @@ impl Links {
     fn promote_new_links(&mut self) {
         let Self { backlog, first_events, table, streams, .. } = self;
         let new_links = |(event, _): &(Event, usize)| matches!(event, Event::Authenticated(..));
-        while let Some((event, _)) = backlog.iter().position(new_links).and_then(|at| backlog.remove(at)) {
+        while let Some((Event::Authenticated(link, peer, dialled), _)) =
+            backlog.iter().position(new_links).and_then(|at| backlog.remove(at))
+        {
             // A link that has ended could otherwise win against its successor.
-            if let Event::Authenticated(_, peer, _) = &event
-                && let Some(old) = table.named(&peer.member.node).filter(|old| !streams.contains_key(&old.id))
-            {
-                first_events.push_back(Event::Down(old.id, old.member.clone()));
-            }
-            first_events.push_back(event);
+            let old = table.named(&peer.member.node).filter(|old| !streams.contains_key(&old.id));
+            let own_end = (!streams.contains_key(&link)).then(|| Event::Down(link, peer.member.clone()));
+
+            first_events.extend(old.map(|old| Event::Down(old.id, old.member.clone())));
+            first_events.push_back(Event::Authenticated(link, peer, dialled));
+            first_events.extend(own_end);
         }
     }
 
@@ -391,6 +393,10 @@ impl Links {
                     Some(LinkEvent::Down { member })
                 }
                 Event::Authenticated(link, peer, dialled) => self.offer(link, peer, dialled),
+                Event::OnLink(_, _, Input::Message { message, .. }) => {
+                    self.translated.extend(message.loss_report());
+                    None
+                }
                 Event::OnLink(..) | Event::Down(..) => None,
             };
 

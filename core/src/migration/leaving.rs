@@ -21,7 +21,7 @@ impl Migrations {
 
     /// Whether an order to end a serving copy must wait: the order would drop a state, and a member that stays may yet
     /// take that state. If a member takes other children, labels or a mapping tie this child to this node.
-    /// `is_refused` says whether all such members refuse this child.
+    /// `is_refused` says whether the order may instead rest on refusals of this child.
     pub(crate) fn awaits_taker(
         &self,
         site: &Site,

@@ -29,6 +29,8 @@ pub(crate) struct AllRefusals {
     /// Whether `own` has changed since the hub was opened.
     has_changed: bool,
     peers: BTreeMap<NodeId, (Member, Arc<Refusals>)>,
+    /// Whether another member has ever announced a failure on a state.
+    has_seen_failure: bool,
 }
 
 impl AllRefusals {
@@ -57,7 +59,12 @@ fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
             .collect()
     }
 
-    if before.known != after.known || !before.whole_kinds().eq(after.whole_kinds()) {
+    fn whole_kinds(refusals: &Refusals) -> impl Iterator<Item = (&Kind, bool)> {
+        let whole = refusals.failed.iter().filter(|refusal| refusal.is_whole);
+        whole.map(|refusal| (&refusal.kind, refusal.has_taken_others))
+    }
+
+    if before.known != after.known || !whole_kinds(before).eq(whole_kinds(after)) {
         return work.reconcile_all();
     }
 
@@ -140,6 +147,7 @@ impl Placement {
             None => queue_differences(work, &Refusals::default(), new),
         }
 
+        self.refusals.has_seen_failure |= !new.failed.is_empty();
         self.refusals.peers.insert(from.clone(), (peer.member.clone(), new.clone()));
     }
 
@@ -170,9 +178,28 @@ impl Placement {
         // A failure on one state says nothing about a start without a state.
         let has_copy = |row: &&Row| site.registry.is_visible(row.host) && !row.awaits_restart();
         let mut copies = record.rows().iter().filter(has_copy).peekable();
-        let refuses_child = copies.peek().is_some() && refusal.children.binary_search(&key.id).is_ok();
+        let refuses_child = copies.peek().is_some() && refusal.names(&key.id);
         let refuses_kind = refusal.is_whole && copies.all(|row| site.registry.node_of(row) != node);
         (refuses_child || refuses_kind).then_some(&refusal.reason)
+    }
+
+    fn refusal_of_kind(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Refusal> {
+        self.refusals.of(site, node)?.of_kind(&site.registry.winner(key)?.spec.kind)
+    }
+
+    pub(crate) fn has_failed_on_a_peer(&self, site: &Site, key: &Key) -> bool {
+        let mut peers = self.refusals.peers.keys();
+        peers.any(|node| {
+            self.refusal_of_kind(site, node, key)
+                .is_some_and(|refusal| refusal.names(&key.id))
+        })
+    }
+
+    /// Whether `node` gets the child despite its refusal, if the child's state would otherwise be lost. Two corrupt
+    /// states must not cost the other states of their kind.
+    pub(super) fn is_last_resort(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
+        self.refusal_of_kind(site, node, key)
+            .is_some_and(|refusal| refusal.has_taken_others && !refusal.names(&key.id))
     }
 
     /// Whether this node steps back for a kind that it refuses as a whole: it is not ready, and starts no such child.
@@ -222,8 +249,27 @@ impl Placement {
 
         let mut takers = site.view.eligible_owners(&subject);
         takers.retain(|node| **node != site.me.node);
-        let with_reason = |node: &NodeId| Some((node.clone(), self.refusal_of(site, node, key)?));
+        let with_reason = |node: &NodeId| {
+            // A retry is likely to fail again.
+            let failure = self.refusal_of_kind(site, node, key).filter(|refusal| refusal.names(&key.id));
+            let refusal = || {
+                self.refusal_of(site, node, key)
+                    .filter(|_| !self.is_last_resort(site, node, key))
+            };
+            Some((node.clone(), failure.map(|it| it.reason.clone()).or_else(refusal)?))
+        };
         let refusing: Option<Vec<_>> = takers.into_iter().map(with_reason).collect();
         refusing.filter(|refusing| !refusing.is_empty())
+    }
+
+    /// Whether an order to end the child's last copy may rest on a refusal. The end of a refusal can reach this node
+    /// before the home withdraws that order.
+    pub(crate) fn may_be_refused(&self, site: &Site, key: &Key) -> bool {
+        if !self.refusals.has_seen_failure {
+            return self.refusing_takers(site, key).is_some();
+        }
+
+        let subject = site.registry.record(key).and_then(|record| record.placement_subject(key));
+        subject.is_some_and(|subject| site.view.eligible_owners(&subject).iter().any(|node| **node != site.me.node))
     }
 }

@@ -375,7 +375,8 @@ impl Placement {
 
             // A failure may be over, so it does not keep a copy on a node that drains.
             unfit.retain(|node| {
-                refuses(node) && claims.iter().any(is_elsewhere) || !reads(node) && claims.iter().any(stays)
+                let is_barred = refuses(node) && !self.is_last_resort(site, node, &key);
+                is_barred && claims.iter().any(is_elsewhere) || !reads(node) && claims.iter().any(stays)
             });
         }
 

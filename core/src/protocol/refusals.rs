@@ -36,6 +36,8 @@ pub struct Refusal {
     pub children: Vec<ChildId>,
     /// Whether the member refuses all other children of the kind too, except those that it has already.
     pub is_whole: bool,
+    /// Whether the member has taken other states of the kind. It is then the last resort for the untried children.
+    pub has_taken_others: bool,
     /// The one child that the member wants to try again.
     pub retried: Option<ChildId>,
 }
@@ -66,6 +68,10 @@ impl Refusals {
 }
 
 impl Refusal {
+    pub(crate) fn names(&self, child: &ChildId) -> bool {
+        self.children.binary_search(child).is_ok()
+    }
+
     fn size(&self) -> usize {
         let children: usize = self.children.iter().chain(&self.retried).map(|id| id.as_str().len() + 2).sum();
         self.kind.as_str().len() + self.reason.len() + children + 8

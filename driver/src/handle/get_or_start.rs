@@ -123,6 +123,10 @@ impl Hub {
         let is_behind = self.0.has_unapplied_endings();
         let Some((spec, runs)) = self.0.view.declared(id) else { return Ok(false) };
         check_kind::<C>(&spec)?;
+        if let Some(witness) = self.witness() {
+            witness.child_found(id);
+        }
+
         Ok(runs && !(is_behind && spec.restart != Restart::Permanent))
     }
 }

@@ -237,6 +237,16 @@ mod tests {
     }
 
     #[test]
+    fn the_lines_of_different_children_are_not_folded_together() {
+        let children = Vec::from_iter((0..6).map(|number| format!("ride-{number}")));
+        let texts = Vec::from_iter(children.iter().map(|child| format!("{child} on n1 sets timer 0 for 2s.")));
+        let special = Vec::from_iter(texts.iter().enumerate().map(|(at, text)| (at, Belonging, text.as_str())));
+
+        let chosen = choose(&story(6, &special), "ride-3 fails", &children.iter().map(String::as_str).collect());
+        assert!(chosen.lines.iter().any(|line| line.text == texts[3]));
+    }
+
+    #[test]
     fn a_series_of_casts_keeps_its_ends_and_the_one_that_the_failure_names() {
         let casts = Vec::from_iter((0..40).map(|price| format!("rent on n1 receives Price({price}).")));
         let mut special = Vec::from_iter(casts.iter().enumerate().map(|(at, text)| (at, Traffic, text.as_str())));

@@ -26,7 +26,9 @@ pub(super) fn fold(lines: &[Line], casts: &[Cast<'_>]) -> Folds {
             continue;
         };
 
-        let series = open.entry((milestones.get(&cast.actor).copied(), topic)).or_default();
+        let series = open
+            .entry((milestones.get(&cast.actor).copied(), &cast.parties, topic))
+            .or_default();
         if line.kind == LineKind::Answer && series.first().is_some_and(|first| lines[*first].text != line.text) {
             folds.add(lines, &std::mem::take(series));
         }

@@ -19,16 +19,20 @@ pub(super) struct Cast<'a> {
 }
 
 pub(super) fn casts<'a>(lines: &[Line], children: &BTreeSet<&'a str>) -> Vec<Cast<'a>> {
-    let mut by_first_word = BTreeMap::<&str, Vec<&'a str>>::new();
+    // Many names share a word, as `device-1` and `device-2` do. So each child is listed under its rarest word.
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for word in children.iter().flat_map(|child| words(child)) {
+        *counts.entry(word).or_default() += 1;
+    }
+
+    let mut by_word = BTreeMap::<&str, Vec<&'a str>>::new();
     for child in children {
-        by_first_word
-            .entry(words(child).next().unwrap_or(child))
-            .or_default()
-            .push(child);
+        let rarest = words(child).min_by_key(|word| counts[word]);
+        by_word.entry(rarest.unwrap_or(child)).or_default().push(child);
     }
 
     let cast = |Line { text, .. }: &Line| {
-        let candidates = words(text).filter_map(|word| by_first_word.get(word)).flatten();
+        let candidates = words(text).filter_map(|word| by_word.get(word)).flatten();
         let mentioned = Vec::from_iter(candidates.copied().filter(|child| mentions(text, child)));
         let unquoted = Vec::from_iter(text.split('"').step_by(2)).join("\"");
         let parties = Vec::from_iter(mentioned.iter().copied().filter(|child| mentions(&unquoted, child)));
