@@ -169,14 +169,12 @@ fn is_crowded(history: &History, child: usize, span: Span) -> bool {
 
 /// The longest time in which no child did anything that the request needs.
 fn longest_stall(history: &History, number: usize, span: Span) -> Duration {
-    let request = &history.requests[number];
     let mut longest = Duration::ZERO;
     let mut stalled_since = span.from;
     let mut at = span.from;
     while at < span.to {
         let step = Span { from: at, to: at + STEP };
-        let mut callbacks = request.targets.iter().flat_map(|child| history.callbacks_of(*child));
-        if callbacks.any(|(_, it)| step.contains(it.span.from)) || awaits_work(history, at, &mut vec![number]) {
+        if awaits_work(history, at, &mut vec![number]) {
             stalled_since = step.to;
         }
 
@@ -194,8 +192,14 @@ fn awaits_work(history: &History, at: Time, chain: &mut Vec<usize>) -> bool {
         return true;
     }
 
-    let callbacks = request.targets.iter().flat_map(|child| history.callbacks_of(*child));
-    callbacks.filter(|(_, it)| it.span.contains(at)).any(|(callback, _)| {
+    // A short callback can lie between two examined times.
+    let step = Span { from: at, to: at + STEP };
+    let callbacks = || request.targets.iter().flat_map(|child| history.callbacks_of(*child));
+    if callbacks().any(|(_, it)| step.contains(it.span.from)) {
+        return true;
+    }
+
+    callbacks().filter(|(_, it)| it.span.contains(at)).any(|(callback, _)| {
         let is_awaited = |it: &Request| it.waiter == Some(callback) && it.span.contains(at);
         let Some(next) = history.requests.iter().position(is_awaited) else { return true };
         if let Some(first) = chain.iter().position(|it| *it == next) {
