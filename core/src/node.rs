@@ -457,6 +457,7 @@ impl Node {
         }
 
         if self.hubs.contains_key(&hub) {
+            let message = self.loss_after_leave(&message).unwrap_or(message);
             return self.hub_input(&hub, message, effects);
         }
 

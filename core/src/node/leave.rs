@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::Node;
 use super::attempts::{self, LeaveAttempt};
 use crate::coordinator::{Hub, HubInput};
-use crate::driver::{Effect, Effects, Lane, Packet, Reply, Request};
+use crate::driver::{DropCause, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::id::{HubId, Member, RequestId};
 use crate::protocol::{HubMessage, Message};
 use crate::time::Time;
@@ -157,6 +157,14 @@ impl Node {
             let message = Message::Hub { hub, body: HubMessage::Bye };
             effects.push(Effect::Send { to: from, lane: Lane::Bulk, message: Packet(message) });
         }
+    }
+
+    /// The loss of a plain cast that was on its way when the leave ended. No other node would take or count that cast.
+    pub(super) fn loss_after_leave(&self, input: &HubInput) -> Option<HubInput> {
+        self.leaving.as_ref().filter(|leaving| leaving.is_finished)?;
+        let (HubInput::Message { body, .. } | HubInput::Relayed { body, .. }) = input else { return None };
+        let cast = body.as_call().filter(|call| !call.terms.is_answered())?;
+        Some(HubInput::Dropped(cast.id.clone(), DropCause::Left, 1))
     }
 
     /// Finishes a leave once all hubs have left or the deadline has passed: answers the callers and sends the goodbye.
