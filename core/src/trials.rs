@@ -36,6 +36,8 @@ const MAX_FAILURES: usize = 256;
 /// The pause before a refused child is tried again. It doubles with each try.
 const MIN_PAUSE: Duration = Duration::from_secs(2);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
+/// How long a retry spares a state that this node has passed on. The next node's own tries take over two seconds.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
 
 /// The trials of one hub's states on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -380,6 +382,7 @@ impl FailedKind {
     fn follow_states(&mut self, now: Time, site: &Site, pending: &BTreeMap<u64, Option<Origin>>) -> Vec<Key> {
         let mut diverted = Vec::new();
         let mut has_recovered = false;
+        let mut has_passed_on = false;
         self.failures.retain(|key, failure| {
             if site.registry.winner(key).is_none_or(|start| start.dot != failure.start) {
                 return false;
@@ -401,6 +404,7 @@ impl FailedKind {
                 return failure.counts || rows().next().is_some();
             };
             if goes_on {
+                has_passed_on |= failure.holder == site.me.node;
                 failure.holder = site.registry.node_of(next).clone();
                 diverted.push(key.clone());
             }
@@ -409,6 +413,9 @@ impl FailedKind {
 
         if has_recovered {
             self.retry_soon(now);
+        }
+        if has_passed_on {
+            self.retry_at = self.retry_at.max(now + SETTLING_TIME);
         }
         if self.retried.as_ref().is_some_and(|key| !self.failures.contains_key(key)) {
             self.is_retry_open = false;

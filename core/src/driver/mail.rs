@@ -182,7 +182,9 @@ pub enum DropCause {
     #[error("named timers ended with their instance: give the hub's migration handover, and use a quorum")]
     Timer,
     /// Watches or subscriptions ended although their child goes on. Each counts as one message.
-    #[error("watches or subscriptions did not follow their child: use handover, and subscribe in `begin_serving`")]
+    #[error(
+        "watches or subscriptions did not follow their child: use handover, and subscribe in `begin_serving` and `merge`"
+    )]
     Watch,
 }
 

@@ -160,9 +160,24 @@ impl Placement {
 
     /// Answers an operator's move if it has ended.
     pub(crate) fn answer_move(&mut self, step: &mut Step<'_>, site: &Site, dot: Dot) {
-        let moves = &mut self.moves.pending;
-        let Some(end) = moves.get_mut(dot).and_then(|moving| moving.outcome(step.now, site)) else { return };
-        if let Some(moving) = moves.remove(dot) {
+        let Some(moving) = self
+            .moves
+            .pending
+            .get_mut(dot)
+            .filter(|it| matches!(it.stage, Stage::Pinned(_)))
+        else {
+            return;
+        };
+        let outcome = moving.outcome(step.now, site);
+        let key = moving.key.clone();
+        let node = moving.to.clone();
+        let refusal = || {
+            let reason = self.refusal_of(site, &node, &key)?;
+            Some(Err(SteerError::Unreadable { id: key.id.clone(), node: node.clone(), reason }))
+        };
+
+        let Some(end) = outcome.or_else(refusal) else { return };
+        if let Some(moving) = self.moves.pending.remove(dot) {
             step.answer_operator(moving.caller, end);
         }
     }

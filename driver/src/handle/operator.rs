@@ -48,7 +48,8 @@ impl Operator<'_> {
     /// [`SameNode`](process_hub_core::steering::SteerError::SameNode), `Joining`, `Leaving`, `Locked`, `Overloaded`:
     /// nothing changed. `Unanswered`: the child stays where it is. `Timeout`: the move continues. `Superseded`: another
     /// decision about the child won meanwhile. `NotAMember` also ends a move whose target drains, leaves or is lost
-    /// meanwhile; the distribution strategy then places the child.
+    /// meanwhile; the distribution strategy then places the child. `Unreadable`: the target cannot take the child, which
+    /// stays where it is.
     pub async fn migrate(self, id: &ChildId, to: &NodeId, timeout: Duration) -> Result<Pid, SteerError> {
         let moved = self.steer(Steer::Migrate { id: id.clone(), to: to.clone(), timeout });
         let awaited = Awaited::Move(self.hub.id().clone(), id.clone());

@@ -80,6 +80,13 @@ async fn retry<C: Child>(
     let sequence = ctx.sequence();
     let reason = loop {
         let Some(pause) = PAUSES.get(snapshot.retries).copied() else {
+            #[cfg(feature = "streams")]
+            if let Some(belongings) = &mut snapshot.belongings
+                && let Some(events) = ctx.pass_events_on(&belongings.events)
+            {
+                belongings.events = events;
+            }
+
             let reason = truncated(&format!("`begin_serving` of {id} keeps failing after a handover: {error}"));
             let trial = Trial::CannotServe { reason, state: snapshot.state, belongings: snapshot.belongings };
             report(&ctx, ChildEvent::StateTried { trial });
