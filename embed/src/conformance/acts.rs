@@ -64,6 +64,7 @@ impl World<'_> {
         let id = self.ids[child].clone();
         let hub = self.config.id.clone();
         let span = |longest: u64| millis(1 + longest * u64::from(amount) / 255);
+        let ends_a_loop = self.subject == Subject::Loop && amount % 2 == 1;
         self.hurry_callers();
 
         match kind {
@@ -105,8 +106,17 @@ impl World<'_> {
                 self.monitor((node + 1) % self.hosts.len(), child);
                 self.probes.add_line(format_args!("{name} crashes"));
                 self.kill(node);
-                self.run(span(12_000))?;
-                self.start_process(node)?;
+                if ends_a_loop {
+                    // The quorum needs the other node, so its leave is refused.
+                    let other = (node + 1) % self.hosts.len();
+                    self.terminate(other);
+                    self.run(TIMEOUT + span(12_000))?;
+                    self.start_process(node)?;
+                    self.replace_terminated(other, span(2_000))?;
+                } else {
+                    self.run(span(12_000))?;
+                    self.start_process(node)?;
+                }
             }
             Kind::Break => {
                 self.probes.add_line(format_args!("The connections of {name} break"));
@@ -117,7 +127,16 @@ impl World<'_> {
                 self.probes.add_line(format_args!("{name} is cut off for {:?}", span(15_000)));
                 self.net.isolated_node = Some(node);
                 self.run(span(15_000))?;
+                if ends_a_loop {
+                    // The loop's calls are open, or have just failed.
+                    self.terminate(node);
+                    self.run(span(4_000))?;
+                }
+
                 self.net.isolated_node = None;
+                if ends_a_loop {
+                    self.replace_terminated(node, span(2_000))?;
+                }
             }
             Kind::Pause => {
                 self.probes.add_line(format_args!("{name} stalls for {:?}", span(800)));
@@ -178,6 +197,26 @@ impl World<'_> {
         self.ask(node, Request::Steer { hub, act: Steer::Migrate { id, to, timeout: TIMEOUT } }, OpenRequest::Other);
     }
 
+    /// Lets a node begin to leave. Returns whether the node has a user's loop, which makes the request itself.
+    fn terminate(&mut self, node: usize) -> bool {
+        if let Some(process) = &mut self.hosts[node].process {
+            process.is_leaving = true;
+        }
+
+        self.probes.add_line(format_args!("{} begins to leave", NAMES[node]));
+        self.hurry_callers();
+        self.signal(node, |user| user.terminate())
+    }
+
+    fn replace_terminated(&mut self, node: usize, downtime: Duration) -> Result<(), BrokenRule> {
+        self.run_until(|world| match world.hosts[node].process {
+            Some(_) => Err((Rule::Stuck, format!("{} does not exit after `terminate`", NAMES[node]))),
+            None => Ok(()),
+        })?;
+        self.run(downtime)?;
+        self.start_process(node)
+    }
+
     fn restart(&mut self, node: usize, downtime: Duration) -> Result<(), BrokenRule> {
         let is_answered = |world: &mut Self| match &world.hosts[node].process {
             Some(process) if !process.open.is_empty() => {
@@ -191,15 +230,8 @@ impl World<'_> {
         }
 
         self.run_until(is_answered)?;
-        self.probes.add_line(format_args!("{} begins to leave", NAMES[node]));
-        self.hurry_callers();
-        if self.signal(node, |user| user.terminate()) {
-            self.run_until(|world| match world.hosts[node].process {
-                Some(_) => Err((Rule::Stuck, format!("{} does not exit after `terminate`", NAMES[node]))),
-                None => Ok(()),
-            })?;
-            self.run(downtime)?;
-            return self.start_process(node);
+        if self.terminate(node) {
+            return self.replace_terminated(node, downtime);
         }
 
         self.ask(

@@ -36,6 +36,7 @@ enum Variant {
     SavesNothing,
     LeavesInHaste,
     LoadsNothing,
+    ForgetsRefusedLeave,
 }
 
 /// The numbers of the readings that were sent, that a meter has handled, and that a gateway has acknowledged.
@@ -144,7 +145,7 @@ impl Loop for Gateway {
         self.last_acknowledged.clear();
         for effect in self.node.pump(now, sockets, &mut self.meters)? {
             let Effect::Reply { id, reply } = effect else { continue };
-            self.should_leave |= matches!(reply, Reply::Stayed(_));
+            self.should_leave |= matches!(reply, Reply::Stayed(_)) && variant != Variant::ForgetsRefusedLeave;
             if let Some(reading) = self.open.remove(&id)
                 && (matches!(reply, Reply::Call(Ok(_))) || variant == Variant::AcknowledgesRefusal)
             {
@@ -258,6 +259,7 @@ fn bugs_in_a_loop_are_named() {
         (Variant::AcknowledgesRefusal, Rule::Scenario, "was never handled"),
         (Variant::ExitsAtOnce, Rule::ExitedEarly, "pump until `has_left`"),
         (Variant::IgnoresSignal, Rule::Stuck, "does not exit"),
+        (Variant::ForgetsRefusedLeave, Rule::Stuck, "does not exit"),
         (Variant::RepeatsEachCall, Rule::Scenario, "counted"),
         (Variant::SavesNothing, Rule::Scenario, "counted"),
         (Variant::LeavesInHaste, Rule::Check(Check::Moved), "still runs at the deadline"),
