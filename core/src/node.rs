@@ -267,17 +267,24 @@ impl Node {
         }
     }
 
+    /// Whether the message may have delayed its sender's mark. A misdelivered message changes nothing.
+    fn is_link_progress(&self, message: &Message) -> bool {
+        match message {
+            Message::Hub { hub, body } => self.hubs.contains_key(hub) && crate::view::is_progress(body),
+            Message::Relay { to, body, .. } => to.node != self.member().node && crate::view::is_progress(body),
+            Message::Relayed { origin, body, .. } => origin != self.member() && crate::view::is_progress(body),
+            other => matches!(other, Message::Part { .. }),
+        }
+    }
+
     fn message(&mut self, from: Member, message: Message, effects: &mut Effects) {
         self.detector.frame_received(self.now, &from, &message);
 
         // All hubs share the link, so one hub's traffic can delay another's mark.
-        for hub in self.hubs.values_mut() {
-            hub.note_link_progress(self.now, &from.node, || match &message {
-                Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => {
-                    crate::view::is_progress(body)
-                }
-                other => matches!(other, Message::Part { .. }),
-            });
+        if self.hubs.values().any(Hub::awaits_marks) && self.is_link_progress(&message) {
+            for hub in self.hubs.values_mut() {
+                hub.note_link_progress(self.now, &from.node);
+            }
         }
 
         match message {

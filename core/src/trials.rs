@@ -90,6 +90,8 @@ pub(crate) struct Origin {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct FailedKind {
     failures: BTreeMap<Key, Failure>,
+    /// The failures whose children have changed since the last review.
+    changed: BTreeSet<Key>,
     /// The child of the last retry, and whether that retry is still open.
     retried: Option<Key>,
     is_retry_open: bool,
@@ -178,7 +180,10 @@ impl Trials {
 
     /// Notes that a child's start or its instances may have changed.
     pub(crate) fn child_changed(&mut self, key: &Key) {
-        self.is_review_due |= self.failed.values().any(|failed| failed.failures.contains_key(key));
+        for failed in self.failed.values_mut().filter(|failed| failed.failures.contains_key(key)) {
+            failed.changed.insert(key.clone());
+            self.is_review_due = true;
+        }
     }
 
     /// Notes a successor that has its state. A repeated report shows a rebuild, whose verdict a new node awaits.
@@ -238,6 +243,7 @@ impl Trials {
 
         let failed = self.failed.entry(start.spec.kind.clone()).or_insert(FailedKind {
             failures: BTreeMap::new(),
+            changed: BTreeSet::new(),
             retried: None,
             is_retry_open: false,
             retry_at: now + MIN_PAUSE,
@@ -253,6 +259,7 @@ impl Trials {
         failed
             .failures
             .insert(key.clone(), Failure { start: start.dot, reason, holder, counts, needs_way_back });
+        failed.changed.insert(key.clone());
         self.is_review_due = true;
         true
     }
@@ -289,6 +296,10 @@ impl Trials {
                 // The open retry may have lost its way back.
                 failed.is_retry_open = false;
                 failed.retry_soon(now + MIN_PAUSE);
+            }
+
+            if has_new_view || failed.retry_at <= now {
+                failed.changed = failed.failures.keys().cloned().collect();
             }
 
             let mut diverted = failed.follow_states(now, site, &self.pending);
@@ -383,7 +394,11 @@ impl FailedKind {
         let mut diverted = Vec::new();
         let mut has_recovered = false;
         let mut has_passed_on = false;
+        let changed = core::mem::take(&mut self.changed);
         self.failures.retain(|key, failure| {
+            if !changed.contains(key) {
+                return true;
+            }
             if site.registry.winner(key).is_none_or(|start| start.dot != failure.start) {
                 return false;
             }

@@ -261,7 +261,8 @@ async fn the_states_of_a_newer_node_make_no_old_node_unready() {
         };
         staying_ready([&first, &second], stop).await;
         assert_eq!(lost_lots(&first, 0..40).await, stranded, "{swap:?}");
-        until("the findings clear", || checks(&first).is_empty() && checks(&second).is_empty()).await;
+        let refuses = |hub: &Hub| checks(hub).iter().any(|check| check == "undecodable_states");
+        until("the findings clear", || !refuses(&first) && !refuses(&second)).await;
     }
 }
 

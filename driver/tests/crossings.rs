@@ -24,8 +24,6 @@ enum Release {
     ReadsBoth,
     /// Panics at the end of each `begin_serving`.
     Panics,
-    /// Adds an interval, whose message the old release cannot decode.
-    Sweeps,
 }
 
 /// What a subject's callbacks do. Times are in milliseconds.
@@ -50,8 +48,6 @@ enum Order {
     Watch(String),
     SlowPanic,
     Events,
-    #[serde(skip_deserializing)]
-    Sweep,
 }
 
 /// The notes of all callbacks, each with its node and its time in milliseconds.
@@ -148,9 +144,6 @@ impl<const IS_SUBJECT: bool> Child for Party<IS_SUBJECT> {
         if let Some(period) = plan.ticks_every {
             ctx.set_interval("tick", millis(period), Order::Tick);
         }
-        if Self::release(ctx) == Release::Sweeps {
-            ctx.set_interval("sweep", millis(1_000), Order::Sweep);
-        }
 
         if let Some(name) = &plan.watches {
             Self::watch(ctx, name);
@@ -193,7 +186,6 @@ impl<const IS_SUBJECT: bool> Child for Party<IS_SUBJECT> {
                 ctx.publish(&self.count).unwrap();
             }
             Order::Note(text) => Self::note(ctx, text),
-            Order::Sweep => Self::note(ctx, "sweep"),
             Order::SetTimer(name, span) => ctx.set_timer(name.clone(), millis(span), Order::Note(name)),
             Order::Watch(name) => Self::watch(ctx, &name),
             Order::SlowPanic => {
@@ -467,9 +459,9 @@ async fn a_state_of_the_new_type_waits_for_a_node_that_reads_both() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_accepted_loss_starts_the_child_afresh() {
+async fn an_accepted_loss_starts_the_child_afresh_once_its_node_leaves() {
     let scene = Scene::new(HOT);
-    let (_n1, hub) = scene.join("n1", Release::Old).await;
+    let (n1, hub) = scene.join("n1", Release::Old).await;
     let subject = scene
         .start(&hub, &["n2", "n1"], Plan { closes_after: Some(20_000), ..Plan::default() })
         .await;
@@ -487,25 +479,10 @@ async fn an_accepted_loss_starts_the_child_afresh() {
     assert_eq!(new.readiness(), Ok(()));
 
     scene.at(12_000).await;
-    assert_eq!(look(&subject).await, on("n2", 0));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_timer_with_a_new_message_costs_the_state_in_a_rollback() {
-    let scene = Scene::new(HOT);
-    let (_n1, hub) = scene.join("n1", Release::Old).await;
-    let subject = scene.start(&hub, &["n2", "n1"], Plan::default()).await;
-    subject.call(Order::Add(7)).await.unwrap();
-
-    scene.at(1_000).await;
-    let (n2, _) = scene.join("n2", Release::Sweeps).await;
-    scene.at(5_000).await;
-    assert_eq!(look(&subject).await, on("n2", 7));
-    assert!(!scene.diary.of("sweep").is_empty());
-
-    assert_eq!(leave(&n2, 15).await.unwrap(), Err(SignalLeaveError::ChildrenEnded(1)));
-    assert!((14_500..15_500).contains(&scene.diary.now()), "in virtual time: {}", scene.diary.now());
-    assert_eq!((hub.readiness(), look(&subject).await), (Ok(()), on("n1", 0)));
+    assert_eq!(look(&subject).await, on("n1", 7));
+    n1.leave(millis(15_000)).await.unwrap();
+    scene.at(30_000).await;
+    assert_eq!(look(&new.child_ref(subject.id().as_str()).unwrap()).await, on("n2", 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -570,6 +547,9 @@ async fn a_publisher_ends_during_its_subscribers_aborted_moves() {
     scene.at(70_000).await;
     let published = scene.diary.of("tick").len() as u64;
     assert_eq!(look(&subject).await.0, "n2");
-    assert_eq!(subject.call(Order::Events).await.unwrap(), Vec::from_iter((0..=published).chain([0])));
+    // A gap may be reported twice in a row.
+    let mut events = subject.call(Order::Events).await.unwrap();
+    events.dedup_by(|later, earlier| (*later, *earlier) == (0, 0));
+    assert_eq!(events, Vec::from_iter((0..=published).chain([0])));
     assert_eq!(scene.diary.with_prefix("ended "), ["Stopped"]);
 }

@@ -16,6 +16,8 @@ use crate::spec::Role;
 use crate::step::{Step, truncate_error};
 use crate::supervision::{LocalInstance, announce_started, announce_superseded, emit_role, note_moving};
 
+const NODE_IS_FULL: &str = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
+
 impl Hub {
     /// Starts an instance from the child's winning start, as `act` specifies, and returns its sequence number. Its row
     /// is broadcast when it is up, or before this node announces its next view. A restart's row is broadcast at once.
@@ -57,20 +59,16 @@ impl Hub {
         let pid = self.site.registry.pid(&row);
         let token = self.site.registry.token(&row);
         self.site.registry.put_row(key, row);
+
+        let is_full = self.site.registry.host_row_count(ME) > limits::ROWS;
+        if let Some(reason) = is_full.then(|| SmolStr::new_static(NODE_IS_FULL)).or(refusal) {
+            self.fail_start(step, sequence, truncate_error(reason), false);
+            return None;
+        }
+
         if reserved.is_some() {
             // The published row says that no instance runs. A watcher that this instance calls must know better.
             self.publish_row(key);
-        }
-
-        if self.site.registry.host_row_count(ME) > limits::ROWS {
-            let reason = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
-            self.child_start_failed(step, sequence, SmolStr::new_static(reason));
-            return None;
-        }
-
-        if let Some(reason) = refusal {
-            self.child_start_failed(step, sequence, truncate_error(reason));
-            return None;
         }
 
         step.queue_start(Effect::Start { hub: self.site.config().id.clone(), spec, pid, token, role, standby });
@@ -275,6 +273,11 @@ impl Hub {
     }
 
     pub(super) fn child_start_failed(&mut self, step: &mut Step<'_>, sequence: u64, reason: SmolStr) {
+        self.fail_start(step, sequence, reason, true);
+    }
+
+    /// `is_announced` says that the start had its `PreChildrenStart`. A start that the node refuses has neither hook.
+    fn fail_start(&mut self, step: &mut Step<'_>, sequence: u64, reason: SmolStr, is_announced: bool) {
         let stood_by = self.migrations.is_standby(sequence);
         let Some(local) = self.site.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
@@ -296,7 +299,9 @@ impl Hub {
             self.end_failed_instance(step, &key, sequence);
         }
 
-        announce_started(step, &self.site.registry, &key, dot, Err(reason.clone()));
+        if is_announced {
+            announce_started(step, &self.site.registry, &key, dot, Err(reason.clone()));
+        }
         if let Some(why) = local.stop_reason {
             if why == StopReason::Moved
                 && let Some(owner) = self.site.owner_without_copy(&key)

@@ -41,7 +41,9 @@ impl Hub {
         }
 
         let is_admitted = self.admits_message(peer, &body);
-        self.note_link_progress(step.now, &from.node, || is_progress(&body));
+        if self.awaits_marks() && is_progress(&body) {
+            self.note_link_progress(step.now, &from.node);
+        }
 
         if is_admitted {
             self.route_message(step, from, body, delivery);
@@ -49,13 +51,16 @@ impl Hub {
     }
 
     /// Keeps waiting for a member's mark, if the link has carried traffic that the mark may be queued behind.
-    pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId, is_progress: impl FnOnce() -> bool) {
-        if !self.site.view.is_complete()
-            && is_progress()
+    pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId) {
+        if self.awaits_marks()
             && let Some(peer) = self.site.membership.peers_mut().get_mut(from)
         {
             peer.channel.note_barrier_progress(now);
         }
+    }
+
+    pub(crate) fn awaits_marks(&self) -> bool {
+        !self.site.view.is_complete()
     }
 
     /// Whether this node acts on such a message from this peer.

@@ -144,6 +144,10 @@ impl Hub {
 
     /// The last copies that all other nodes refuse, with the reasons for the first of those children.
     pub(crate) fn refused_last_copies(&self) -> Option<LastCopies> {
+        if !self.placement.has_refusing_peer() {
+            return None;
+        }
+
         let mut refused = self
             .last_copies()
             .filter_map(|key| self.placement.refusing_takers(&self.site, key));

@@ -43,7 +43,9 @@ impl Node {
 
         let has_received = shortcut.take_has_received();
         for hub in self.hubs.values_mut() {
-            hub.note_link_progress(now, &shortcut.peer().node, || has_received);
+            if has_received {
+                hub.note_link_progress(now, &shortcut.peer().node);
+            }
         }
 
         if let Some(hub) = self.hubs.get_mut(shortcut.hub()) {

@@ -50,6 +50,10 @@ impl AllRefusals {
     }
 }
 
+fn unknown_kind(node: &NodeId, kind: &Kind) -> SmolStr {
+    format_smolstr!("node `{node}` does not know the kind `{kind}`")
+}
+
 /// Queues the children about which two versions of a member's refusals differ.
 fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
     fn single_children(refusals: &Refusals) -> BTreeSet<&ChildId> {
@@ -160,7 +164,7 @@ impl Placement {
         let refusals = self.refusals.of(site, node)?;
         let kind = &site.registry.winner(key)?.spec.kind;
         if refusals.lacks(kind) {
-            return Some(format_smolstr!("node `{node}` does not know the kind `{kind}`"));
+            return Some(unknown_kind(node, kind));
         }
 
         self.failure_on_states(site, node, key).cloned()
@@ -205,15 +209,22 @@ impl Placement {
     /// Whether this node steps back for a kind that it refuses as a whole: it is not ready, and starts no such child.
     /// If all nodes with the kind refuse it, the oldest does not step back, so that one node serves.
     fn steps_back_for(&self, site: &Site, kind: &Kind) -> bool {
-        let serves_instead = |node: &NodeId| {
+        self.stand_ins(site, kind).next().is_some()
+    }
+
+    /// The members that serve a kind in place of this node.
+    fn stand_ins<'a>(&'a self, site: &'a Site, kind: &'a Kind) -> impl Iterator<Item = &'a NodeId> {
+        let serves_instead = move |node: &NodeId| {
             let refusals = self.refusals.of(site, node);
             let lacks_kind = refusals.is_some_and(|refusals| refusals.lacks(kind));
             let refuses_any = refusals.is_some_and(|refusals| refusals.whole_kinds().next().is_some());
             !lacks_kind && (site.is_older(node) || !refuses_any)
         };
 
-        let mut members = site.view.members().iter();
-        members.any(|(node, seat)| *node != site.me.node && seat.phase == Phase::Ready && serves_instead(node))
+        let ready = site.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
+        ready
+            .map(|(node, _)| node)
+            .filter(move |node| **node != site.me.node && serves_instead(node))
     }
 
     /// Whether a refusal keeps this node from being ready.
@@ -221,8 +232,8 @@ impl Placement {
         self.refusals.own.whole_kinds().any(|kind| self.steps_back_for(site, kind))
     }
 
-    /// Why a start on this node must fail: the node refuses the kind, and no other node takes the child. If one does,
-    /// the home has yet to learn of the refusal, and its caller must not get an error for that.
+    /// Why a start on this node must fail: the node refuses the kind, and none of its stand-ins may run the child.
+    /// Otherwise the caller must not get an error, only because the child's home has chosen this node.
     pub(crate) fn refused_start(&self, site: &Site, key: &Key) -> Option<SmolStr> {
         if self.refusals.own.failed.is_empty() {
             return None;
@@ -230,7 +241,9 @@ impl Placement {
 
         let reason = self.failure_on_states(site, &site.me.node, key)?;
         let kind = &site.registry.winner(key)?.spec.kind;
-        let fails = self.steps_back_for(site, kind) && !self.is_skipped_owner(site, key);
+        let eligible = site.view.eligible_owners(&site.registry.record(key)?.placement_subject(key)?);
+        let has_stand_in = self.stand_ins(site, kind).any(|node| eligible.contains(&node));
+        let fails = self.steps_back_for(site, kind) && !has_stand_in && !self.is_skipped_owner(site, key);
         fails.then(|| format_smolstr!("node `{}` takes no child of the kind `{kind}`: {reason}", site.me.node))
     }
 
@@ -238,28 +251,38 @@ impl Placement {
     pub(crate) fn refusing_takers(&self, site: &Site, key: &Key) -> Option<Vec<(NodeId, SmolStr)>> {
         let subject = site.registry.record(key)?.placement_subject(key)?;
         let kind = &subject.spec?.kind;
-        if !self
-            .refusals
-            .peers
-            .keys()
-            .any(|node| self.refusals.may_refuse(site, node, kind))
-        {
+        let mut peers = self.refusals.peers.keys();
+        if !peers.any(|node| self.refusals.may_refuse(site, node, kind)) {
             return None;
         }
 
-        let mut takers = site.view.eligible_owners(&subject);
-        takers.retain(|node| **node != site.me.node);
         let with_reason = |node: &NodeId| {
-            // A retry is likely to fail again.
-            let failure = self.refusal_of_kind(site, node, key).filter(|refusal| refusal.names(&key.id));
-            let refusal = || {
-                self.refusal_of(site, node, key)
-                    .filter(|_| !self.is_last_resort(site, node, key))
-            };
-            Some((node.clone(), failure.map(|it| it.reason.clone()).or_else(refusal)?))
+            let refusals = self.refusals.of(site, node)?;
+            if refusals.lacks(kind) {
+                return Some((node.clone(), unknown_kind(node, kind)));
+            }
+
+            // A retry is likely to fail again, and a last resort is a taker.
+            let refusal = refusals.of_kind(kind)?;
+            let refuses = refusal.names(&key.id) || (refusal.is_whole && !refusal.has_taken_others);
+            refuses.then(|| (node.clone(), refusal.reason.clone()))
         };
-        let refusing: Option<Vec<_>> = takers.into_iter().map(with_reason).collect();
+
+        let takers = site.view.eligible_owners(&subject).into_iter();
+        let refusing: Option<Vec<_>> = takers.filter(|node| **node != site.me.node).map(with_reason).collect();
         refusing.filter(|refusing| !refusing.is_empty())
+    }
+
+    /// Whether another member may refuse any child of this node. If not, a leave need not visit the children.
+    pub(crate) fn has_refusing_peer(&self) -> bool {
+        let own_kinds = self.refusals.own_kinds.as_ref();
+        let lacks_own_kind = |refusals: &Refusals| match own_kinds {
+            Some(KnownKinds(kinds)) => kinds.iter().any(|kind| refusals.lacks(kind)),
+            None => refusals.known.is_some(),
+        };
+
+        let mut peers = self.refusals.peers.values();
+        peers.any(|(_, refusals)| !refusals.failed.is_empty() || lacks_own_kind(refusals))
     }
 
     /// Whether an order to end the child's last copy may rest on a refusal. The end of a refusal can reach this node

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::NotReady;
+use process_hub_core::config::Migration;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, RequestId};
@@ -25,6 +26,11 @@ const DESCRIPTION: &str = "a bad release";
 /// How long the operator gives a node to leave, and how long a node may refuse before the rollout halts.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(15);
 const PROBE_TIMEOUT: u64 = 4 * SECOND;
+
+/// A state that waits for a taker under cold swap must outlive a node's start and its trial.
+const MIN_STATE_TTL: Duration = Duration::from_secs(5);
+/// When the last ready node begins to leave, the others must hear of that before one of them steps in.
+const TIME_TO_STEP_IN: u64 = 3 * SECOND;
 
 const SORTS: [(Release, &str); 4] = [
     (Release::LacksKinds, "release_lacks_kinds"),
@@ -50,7 +56,10 @@ impl Run {
         self.settle(hosts)?;
 
         let hub = self.world.hub(hosts[0])?;
-        if self.quorum_for(hosts.len()) >= hosts.len() || hub.steering().paused {
+        let migration = &hub.config().migration;
+        let drops_states_early =
+            matches!(migration, Migration::ColdSwap { state_ttl, .. } if *state_ttl < MIN_STATE_TTL);
+        if self.quorum_for(hosts.len()) >= hosts.len() || hub.steering().paused || drops_states_early {
             return self.ok_so_far();
         }
         let is_free = |spec: &ChildSpec| spec.restart == Restart::Permanent && spec.requires.is_empty();
@@ -64,7 +73,9 @@ impl Run {
             counts: free.map(|(id, _)| (id.clone(), (0, 0))).collect(),
         };
 
-        let (bad, counter) = random.pick(&SORTS)?;
+        // A node with alter handlers announces no kinds.
+        let sorts = if self.world.has_alter_handlers { &SORTS[1..] } else { &SORTS };
+        let (bad, counter) = random.pick(sorts)?;
         self.world.count(counter);
         self.world.releases.deployed = Some(Release::Old);
         self.call_all(rollout, &[])?;
@@ -99,7 +110,9 @@ impl Run {
                 break;
             }
 
-            let hides_failures = !rollout.untouched.is_empty() && self.world.failed_states(host).count() > 1;
+            // Later nodes may also fail on the states of the bad release, which say nothing about themselves.
+            let is_first = changed.len() == 1 && !rollout.untouched.is_empty();
+            let hides_failures = is_first && self.world.failed_states(host).count() > 1;
             self.report_check(
                 host,
                 DESCRIPTION,
@@ -248,14 +261,26 @@ impl Run {
 
     /// Lets time pass until `is_done`, and probes the nodes' readiness meanwhile.
     fn watch_until(&mut self, rollout: &Rollout, span: u64, is_done: impl Fn(&Run) -> bool) -> Option<()> {
-        let problem = |run: &Run| {
-            if let Some(host) = rollout.untouched.iter().find(|host| !run.is_ready(**host)) {
-                return Some(format!("n{} has served all along, and is not ready", host + 1));
-            }
-            (!rollout.hosts.iter().any(|host| run.is_ready(*host))).then(|| "no node is ready".to_owned())
-        };
+        let unready_veteran = |run: &Run| rollout.untouched.iter().copied().find(|host| !run.is_ready(*host));
+        let is_any_ready = |run: &Run| rollout.hosts.iter().any(|host| run.is_ready(*host));
 
-        self.advance_until(span, |run| is_done(run) || problem(run).is_some())?;
-        self.report_check(rollout.hosts[0], DESCRIPTION, problem(self))
+        let end = self.world.now + span;
+        loop {
+            let left = end.saturating_sub(self.world.now);
+            self.advance_until(left, |run| is_done(run) || unready_veteran(run).is_some() || !is_any_ready(run))?;
+            let must_step_in = unready_veteran(self).is_none() && !is_any_ready(self);
+            if must_step_in {
+                self.advance_until(TIME_TO_STEP_IN, is_any_ready)?;
+            }
+
+            let problem = match unready_veteran(self) {
+                Some(host) => Some(format!("n{} has served all along, and is not ready", host + 1)),
+                None => (!is_any_ready(self)).then(|| "no node is ready".to_owned()),
+            };
+            self.report_check(rollout.hosts[0], DESCRIPTION, problem)?;
+            if !must_step_in {
+                return Some(());
+            }
+        }
     }
 }
