@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::driver::{Effect, Input, Packet, Request};
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member, NodeId, Pid};
 use process_hub_core::internals::{Batch, HubMessage, Message, RowState};
 use process_hub_core::registry::Lookup;
@@ -87,10 +88,12 @@ impl Oracle for Monotonic {
 #[derive(Debug, Default)]
 pub(super) struct OwnRows {
     relayed: BTreeMap<HostId, BTreeSet<Member>>,
+    /// The children whose start a host has refused. Such a start has a row, but no instance.
+    refused_starts: BTreeSet<(HostId, ChildId)>,
 }
 
 impl OwnRows {
-    fn sent(host: HostId, batch: &Batch, truth: &Truth, verdict: &mut Verdict<'_>) {
+    fn sent(&self, host: HostId, batch: &Batch, truth: &Truth, verdict: &mut Verdict<'_>) {
         for row in &batch.rows {
             let key = (host, truth.hosts[host].incarnation, row.sequence);
             let instance = truth
@@ -113,8 +116,10 @@ impl OwnRows {
             } else {
                 instance == Some(&row.id)
             };
-            verdict
-                .check(real, host, &row.id, || format!("it tells of its instance {}, which never was", row.sequence));
+            let is_refused = row.state == RowState::Starting && self.refused_starts.contains(&(host, row.id.clone()));
+            verdict.check(real || is_refused, host, &row.id, || {
+                format!("it tells of its instance {}, which never was", row.sequence)
+            });
         }
     }
 }
@@ -125,7 +130,7 @@ impl Oracle for OwnRows {
     }
 
     fn wants(&self) -> u32 {
-        kind::MESSAGE | kind::SENT | kind::ROW
+        kind::MESSAGE | kind::SENT | kind::ROW | kind::HOOK | kind::BOOTED
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
@@ -133,10 +138,17 @@ impl Oracle for OwnRows {
             Seen::Input { host, input: Input::Message { from, message: Packet(Message::Relay { .. }) } } => {
                 self.relayed.entry(host).or_default().insert(from.clone());
             }
+            Seen::Effect {
+                host,
+                effect: Effect::Hook { event: HookEvent::ChildStartFailed { id, reason }, .. },
+            } if reason.to_string().contains("takes no child of the kind") => {
+                self.refused_starts.insert((host, id.clone()));
+            }
+            Seen::Booted { host, .. } => self.refused_starts.retain(|(at, _)| *at != host),
             Seen::Effect { host, effect: Effect::Send { message: Packet(message), .. } } => match message {
                 Message::Hub { body, .. } | Message::Relay { body, .. } => {
                     if let HubMessage::Batch { batch, .. } = body {
-                        Self::sent(host, batch, truth, verdict);
+                        self.sent(host, batch, truth, verdict);
                     }
                 }
                 Message::Relayed { origin, .. } => {
