@@ -370,6 +370,8 @@ async fn a_state_that_fails_on_two_nodes_in_a_row_is_counted_as_lost() {
 
     scene.at(20_000).await;
     assert_eq!(n4.checkup().await.unwrap().hubs[0].lost_states, 1);
+    n4.leave(millis(5_000)).await.unwrap();
+    scene.at(40_000).await;
     assert_eq!(look(&subject).await, on("n1", 0));
     scene.at(70_000).await;
     assert_eq!(scene.diary.of("late"), []);
