@@ -22,11 +22,11 @@ mod guarantees;
 #[cfg(madsim)]
 mod inbox;
 #[cfg(madsim)]
+mod manual_patterns;
+#[cfg(madsim)]
 mod proxies;
 #[cfg(madsim)]
 mod rates;
-#[cfg(madsim)]
-mod recipes;
 #[cfg(madsim)]
 mod reindexing;
 #[cfg(madsim)]

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::copies::{kind_of, serves};
-use super::keeper::NO_INSTANCE;
 use crate::driver::{CallKey, QueuedMessage, Reply, Request, SendOptions, Trace, TraceContext};
 use crate::id::{Kind, Member, NodeId, Pid, RequestId};
 use crate::protocol::{CallRef, CallTerms, Form, Wait, WireTrace};
@@ -18,6 +17,9 @@ use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 use crate::time::Time;
+
+/// The sequence number in an offer, which addresses no instance.
+pub(super) const NO_INSTANCE: u64 = 0;
 
 /// A message that waits for room reserves one part in this many of its time for its way there and the refusal's way back.
 const TRAVEL_MARGIN_DIVISOR: u32 = 8;

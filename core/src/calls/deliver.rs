@@ -3,9 +3,10 @@
 use bytes::Bytes;
 
 use super::backlog::Backlog;
+use super::call::NO_INSTANCE;
 use super::copies::kind_of;
 use super::keep::{Receiver, Released};
-use super::keeper::{NO_INSTANCE, may_keep_casts};
+use super::keeper::may_keep_casts;
 use super::queue::size_of;
 use super::{Calls, Routes};
 use crate::config::limits;

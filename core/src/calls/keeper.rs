@@ -17,9 +17,6 @@ use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::time::Time;
 
-/// The sequence number in an offer, which addresses no instance.
-pub(super) const NO_INSTANCE: u64 = 0;
-
 /// How long each cast waits for an instance before a keeper takes it. So a quick move needs no keeper, and a slow one
 /// still slows its senders down.
 pub(super) const INSTANCE_WAIT: Duration = Duration::from_millis(100);

@@ -17,8 +17,8 @@
 //! | `answer` | ends a call with a reply, an error or a timeout |
 //! | `mail` | the parcels and flushes that are under way |
 //! | `open`, `dropped` | the table of open calls, and the count of dropped messages |
-//! | `call`, `copies` | one open call, and the copies that can take it |
 //! | `keeper` | the node that confirms casts while no instance serves |
+//! | `call`, `copies` | one open call, and the copies that can take it |
 //! | `receipts` | shows a member that its plain casts arrive |
 //! | `backlogs`, `backlog`, `queue` | the messages that cannot enter a mailbox yet |
 //! | `callers` | drops duplicates, and keeps recent replies |

@@ -7,11 +7,11 @@ use core::time::Duration;
 use bytes::Bytes;
 
 use super::backlog::Backlog;
-use super::call::{Call, Destination};
+use super::call::{Call, Destination, NO_INSTANCE};
 use super::copies::kind_of;
 use super::deliver::Delivery;
 use super::keep::Released;
-use super::keeper::{NO_INSTANCE, keeper, may_lack_receiver};
+use super::keeper::{keeper, may_lack_receiver};
 use super::{Calls, Routes};
 use crate::config::limits;
 use crate::driver::{CallKey, QueuedMessage};
@@ -125,7 +125,8 @@ impl Calls {
         let owns_casts = self.backlogs.get(&key).is_some_and(Backlog::owns_casts);
         let keeper = if owns_casts { &site.me } else { keeper(site, &key)? };
         let is_local = *keeper == site.me;
-        if !is_local && !(site.can_call(keeper) && site.protocol_to(&keeper.node) >= KEEPERS_SINCE) {
+        let can_keep = is_local || (site.can_call(keeper) && site.protocol_to(&keeper.node) >= KEEPERS_SINCE);
+        if !can_keep {
             return None;
         }
 
