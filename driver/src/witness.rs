@@ -93,7 +93,7 @@ pub struct Outgoing<'a> {
     pub options: SendOptions,
 }
 
-/// What an act of an instance concerns.
+/// The object of an act of an instance.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Topic<'a> {

@@ -26,7 +26,7 @@ enum Release {
     Panics,
 }
 
-/// What a subject's callbacks do. Times are in milliseconds.
+/// The behaviour of a subject's callbacks. Times are in milliseconds.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Plan {
     closes_after: Option<u64>,

@@ -47,7 +47,7 @@ const RARE_CHECKS: &str = "CUT KEPT";
 /// The branches that only a few seeds in a thousand reach.
 const RAREST: &str = "MergeOfferedAgain RestoreRejoins RowBehindRumor";
 
-/// What only a drill reaches that sweeps do not draw.
+/// The counter and the branch of the drill that sweeps do not draw.
 const UNDRAWN: &str = "drill_bad_release StatePassedOn";
 
 /// Whether the report lists a feature. The other rows only say how long a run is, or what it leaves out.
