@@ -58,15 +58,17 @@ fn size(item: &Item) -> usize {
 }
 
 impl Inbox {
-    /// A full inbox replaces its contents with a gap.
+    /// A full inbox replaces its contents with a gap. A gap directly behind an unread gap would tell nothing new.
     fn push(&mut self, item: Item) {
         if self.unread.len() > CAPACITY || self.bytes > CAPACITY_BYTES {
             self.unread = [None].into();
             self.bytes = 0;
         }
 
-        self.bytes += size(&item);
-        self.unread.push_back(item);
+        if item.is_some() || self.unread.back() != Some(&None) {
+            self.bytes += size(&item);
+            self.unread.push_back(item);
+        }
         if let Some(waker) = self.waker.take() {
             waker.wake();
         }

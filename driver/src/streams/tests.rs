@@ -117,6 +117,19 @@ fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
 }
 
 #[test]
+fn a_slow_answer_to_the_first_fetch_causes_no_second_gap() {
+    let follower = &mut InstanceFollower::new();
+    let start = Position::start_of(&pid(1));
+    step(follower, 0, Input::Located(Some(pid(1))));
+    step(follower, 2_000, Input::Tick);
+
+    assert_eq!(step(follower, 2_100, batch(start, 0)), [Output::Gap]);
+    assert_eq!(step(follower, 2_101, batch(start.plus(2), 0)), [], "this batch answers the repeated fetch");
+    assert_eq!(step(follower, 2_200, batch(start, 2)), [Output::Events(start, events(2))]);
+    assert_eq!(step(follower, 20_000, batch(start.plus(3), 0)), [Output::Gap], "an event has expired");
+}
+
+#[test]
 fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
     let mut logs = Logs::default();
     let answers = &mut Answers::new();

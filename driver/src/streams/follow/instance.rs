@@ -50,6 +50,9 @@ struct Source {
     /// When to go on to another instance; `None` while the registry shows this one.
     leave_at: Option<Time>,
     has_answered: bool,
+    /// The unanswered fetches that have named no position in this instance's events. The answer to a repeated one
+    /// skips to the latest event.
+    open_beginnings: u32,
     /// Whether the instance has no more events for this follower.
     is_exhausted: bool,
     successor: Option<Pid>,
@@ -64,6 +67,7 @@ impl Source {
             fetch_at: Time::ZERO,
             leave_at: None,
             has_answered: false,
+            open_beginnings: 0,
             is_exhausted: false,
             successor: None,
         }
@@ -122,7 +126,15 @@ impl InstanceFollower {
     fn receive(&mut self, now: Time, source: &mut Source, mut batch: Batch, outputs: &mut Vec<Output>) {
         let epoch = source.stream_epoch;
         let position = self.position();
-        if position.is_none_or(|position| position.epoch != epoch) {
+        let own_position = position.filter(|position| position.epoch == epoch);
+        let skips = own_position.is_some_and(|it| it.number < batch.before.number) && batch.events.is_empty();
+        if skips && source.open_beginnings > 0 {
+            source.open_beginnings -= 1;
+            source.fetch_at = now;
+            return;
+        }
+
+        if own_position.is_none() {
             let number = match batch.continues {
                 Some(asked) if Some(asked) == position => asked.number,
                 // The batch answers an earlier fetch.
@@ -140,6 +152,7 @@ impl InstanceFollower {
             };
 
             self.replace_cursor(now, Some((source.pid.clone(), Position { epoch, number })));
+            source.open_beginnings = source.open_beginnings.saturating_sub(1);
             source.fetch_at = now;
         }
 
@@ -224,6 +237,7 @@ impl Follower for InstanceFollower {
         let position = self.position();
         if let Some(source) = self.source.as_mut().filter(|source| source.fetch_at <= now) {
             source.fetch_at = now + REFETCH_PERIOD;
+            source.open_beginnings += u32::from(position.is_none_or(|it| it.epoch != source.stream_epoch));
             outputs.push(Output::Fetch(source.pid.node.clone(), Topic::Instance(source.stream_epoch), position));
         }
     }
