@@ -14,6 +14,8 @@ const PROTOCOL: Duration = Duration::from_millis(1_500);
 const ANSWERS: Duration = Duration::from_secs(5);
 /// How long a node may back off after a child has made its move fail.
 const BACK_OFF: Duration = Duration::from_secs(30);
+/// A move fails if `accept_handover` takes this long. The callback may still end by itself before it is cut.
+const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A callback that has waited no longer than this for an answer is at work.
 const ROUND_TRIP: Duration = Duration::from_millis(500);
 /// The interval at which a wait is examined.
@@ -41,7 +43,8 @@ fn transfers(history: &History, span: Span) -> Duration {
 fn is_hindered(history: &History, child: usize, span: Span) -> bool {
     history.callbacks_of(child).any(|(_, it)| {
         let is_of_move = matches!(it.occasion, Occasion::Start | Occasion::Accept | Occasion::Prepare);
-        let has_failed = it.has_failed && it.occasion != Occasion::Message || it.is_cut && is_of_move;
+        let is_late = it.is_cut || it.occasion == Occasion::Accept && it.span.length() >= STATE_TIMEOUT;
+        let has_failed = it.has_failed && it.occasion != Occasion::Message || is_late && is_of_move;
         has_failed && Span { from: it.span.to, to: it.span.to.saturating_add(BACK_OFF) }.overlaps(span)
     })
 }
