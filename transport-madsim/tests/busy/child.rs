@@ -58,8 +58,8 @@ pub(super) struct Job {
 pub(super) enum Message {
     Job(Job),
     Ping,
-    /// Drains the child's node, if the operator still wants that.
-    Drain,
+    /// Drains the child's node, if the operator still wants that. Has the number of its request.
+    Drain(usize),
     Timer(u64, Option<Dice>),
     TaskResult(usize, Dice),
     Item(Dice),
@@ -248,13 +248,16 @@ where
                 _ = self.turn(Occasion::Message, Some(job.dice), Some(job), ctx).await;
                 return Some(request);
             }
-            Message::Drain if record.lock().may_drain.contains(&node) => {
-                let (callback, _end) = self.open_callback(Occasion::Message);
-                self.sender.drain(self.child).await;
-                record.lock().history.callbacks[callback].is_cut = false;
+            Message::Drain(request) => {
+                record.lock().history.requests[request].handled_at.push(record.now());
+                if record.lock().may_drain.contains(&node) {
+                    let (callback, _end) = self.open_callback(Occasion::Message);
+                    self.sender.drain(self.child).await;
+                    record.lock().history.callbacks[callback].is_cut = false;
+                }
                 None
             }
-            Message::Drain | Message::Ping => None,
+            Message::Ping => None,
             Message::Timer(timer, dice) => {
                 self.note(What::TimerFires { timer });
                 dice

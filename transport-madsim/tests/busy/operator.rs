@@ -298,10 +298,9 @@ impl Operator<'_> {
         if act == Act::Drain {
             client.drain(child).await;
         } else {
-            let plan = &self.plan.children[child];
             let node = self.record.node(hub.member());
             self.record.lock().may_drain.insert(node);
-            _ = with_kind!(plan.kind, K => hub.child(&plan.id).typed::<K>().call(Message::Drain).await);
+            client.order_drain(child).await;
             self.record.lock().may_drain.remove(&node);
         }
         _ = hub.operator().undrain().await;

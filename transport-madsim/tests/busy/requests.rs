@@ -185,6 +185,18 @@ impl Sender {
         self.record(Verb::Command, vec![child], 0, migrate).await;
     }
 
+    /// Tells a child to drain its node. The order takes a place in the mailbox, but only the drain itself is judged.
+    pub(super) async fn order_drain(&self, child: usize) {
+        let Some(hub) = self.hub_of(child) else { return };
+        let plan = &self.plan.children[child];
+
+        let order = async |request| {
+            _ = with_kind!(plan.kind, K => hub.child(&plan.id).typed::<K>().call(Message::Drain(request)).await);
+            Answer::Done
+        };
+        self.record(Verb::Command, vec![child], 0, order).await;
+    }
+
     /// Drains this node in the hub of `child`.
     pub(super) async fn drain(&self, child: usize) {
         let Some(hub) = self.hub_of(child) else { return };
