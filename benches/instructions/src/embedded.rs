@@ -14,24 +14,26 @@ use crate::{CALLS, Result, counted};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
+type Outcome<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+
 struct Echoes;
 
 impl Children for Echoes {
     type Child = ();
 
-    fn start(&mut self, _: &Instance) -> Result<()> {
+    fn start(&mut self, _: &Instance) -> Outcome<()> {
         Ok(())
     }
 
-    fn handle(&mut self, (): &mut (), message: &[u8]) -> Result<Vec<u8>> {
+    fn handle(&mut self, (): &mut (), message: &[u8]) -> Outcome<Vec<u8>> {
         Ok(message.into())
     }
 
-    fn save(&mut self, (): &mut ()) -> Result<Vec<u8>> {
+    fn save(&mut self, (): &mut ()) -> Outcome<Vec<u8>> {
         Ok(Vec::new())
     }
 
-    fn load(&mut self, (): &mut (), _: &[u8]) -> Result<()> {
+    fn load(&mut self, (): &mut (), _: &[u8]) -> Outcome<()> {
         Ok(())
     }
 }
