@@ -49,8 +49,9 @@ impl Run {
         let mut at_rest = 0;
         while !self.world.connected_parts().is_empty() && self.advance(POLL_INTERVAL).is_some() {
             let parts = self.world.connected_parts();
+            let has_recovered = self.world.now >= recovered && !self.world.has_congested_link();
             match parts.iter().map(|part| self.world.judge_part(part)).collect() {
-                Ok(serving) if at_rest + 1 >= IDLE_POLLS && self.world.now >= recovered => return serving,
+                Ok(serving) if at_rest + 1 >= IDLE_POLLS && has_recovered => return serving,
                 Ok(_) => at_rest += 1,
                 Err(violation) if self.world.now >= until + self.world.time_to_count_casts(&violation) => {
                     self.world.observer.report(violation);

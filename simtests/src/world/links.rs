@@ -69,6 +69,11 @@ impl World {
         self.hosts[host].link_driver.as_ref()?.open.get(&peer)
     }
 
+    pub(crate) fn has_congested_link(&self) -> bool {
+        let drivers = self.hosts.iter().filter_map(|host| host.link_driver.as_ref());
+        drivers.flat_map(|driver| driver.open.values()).any(|link| link.is_congested)
+    }
+
     pub(super) fn register_socket(&mut self, host: HostId, id: SocketId, link: LinkId) {
         self.net.bind(id, link);
         let Some((driver, _)) = self.link_driver(host) else { return };
