@@ -19,6 +19,8 @@ pub(super) fn of_input(input: &Input) -> usize {
             Request::Restore { part, .. } => part.children().count(),
             // A plan is answered in one step, at a cost that grows with the children that would move.
             Request::Plan { .. } => PLAN_REQUEST_SIZE,
+            // So is the question whether other nodes would take all children of this node.
+            Request::TryLeave { guards_last_copies: true, .. } => PLAN_REQUEST_SIZE,
             _ => 1,
         },
         Input::Message { message: Packet(Message::Hub { body, .. } | Message::Relayed { body, .. }), .. } => match body
@@ -50,6 +52,7 @@ pub(super) fn of_effect(effect: &Effect) -> usize {
         Effect::Reply { reply: Reply::Stop(Ok(StopOutcome::Done(result))), .. } => {
             result.stopped.len() + result.errors.len()
         }
+        Effect::Reply { reply: Reply::Left(ended), .. } => *ended as usize,
         _ => 0,
     }
 }
