@@ -44,7 +44,7 @@ struct Rollout {
     hosts: Vec<HostId>,
     /// The hosts that have served since before the drill, and were not asked to leave.
     untouched: Vec<HostId>,
-    /// The last count that each judged child has replied with, and the time of that reply.
+    /// The last count that each judged child has replied with, and the time of that call.
     counts: BTreeMap<ChildId, (u64, u64)>,
 }
 
@@ -203,6 +203,13 @@ impl Run {
     /// Calls each child, which must go on from its last count unless it is `doomed`.
     fn call_all(&mut self, rollout: &mut Rollout, doomed: &[ChildId]) -> Option<()> {
         let by = rollout.hosts[0];
+        let knows_all = |run: &Run| {
+            let declared = run.declared_at(by);
+            rollout.counts.keys().all(|id| declared.contains(id))
+        };
+        self.watch_until(rollout, PROBE_TIMEOUT, knows_all)?;
+
+        let called_at = self.world.now;
         let mut calls = Vec::new();
         for id in rollout.counts.keys() {
             self.trial_starts += 1;
@@ -219,7 +226,7 @@ impl Run {
             };
 
             let count = bytes.first_chunk().map_or(0, |bytes| u64::from_le_bytes(*bytes));
-            let (before, since) = rollout.counts.insert(id.clone(), (count, self.world.now))?;
+            let (before, since) = rollout.counts.insert(id.clone(), (count, called_at))?;
             let is_lost = count <= before;
             self.world
                 .count(if is_lost { "state_lost_in_rollout" } else { "state_kept_in_rollout" });
@@ -233,7 +240,7 @@ impl Run {
     }
 
     /// Whether a node on which the child could not begin to serve has reported the loss of its state.
-    fn was_lost_by_serving(&self, child: &ChildId, since: u64) -> bool {
+    pub(super) fn was_lost_by_serving(&self, child: &ChildId, since: u64) -> bool {
         self.world.hooks.iter().any(|(at, host, event)| {
             let is_loss = |id: &ChildId, reason: &str| id == child && reason == "told to fail";
             let is_counted = matches!(event, HookEvent::MigrationFailed { id, reason, .. } if is_loss(id, reason));

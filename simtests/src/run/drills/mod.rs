@@ -75,7 +75,10 @@ impl Run {
         hosts.sort_unstable();
         self.check_recovery(&hosts, random);
         let left = self.declared_at(hosts[0]);
-        let lost = declared.iter().find(|id| !left.contains(id));
+        // A child that is not restarted ends with a failure to begin serving.
+        let lost = declared
+            .iter()
+            .find(|id| !left.contains(id) && !self.was_lost_by_serving(id, 0));
         self.report_check(hosts[0], "a drill", lost.map(|id| format!("child {id} is no longer declared")));
     }
 
