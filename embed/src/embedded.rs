@@ -235,7 +235,9 @@ impl<C> Embedded<C> {
                 if let Some(Effect::Reply { reply: Reply::Left(_), .. }) = effect {
                     left_at.get_or_insert(now);
                 }
-                effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some()));
+                if !resends.is_empty() {
+                    effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some()));
+                }
                 #[cfg(feature = "conformance")]
                 if let Some(tap) = &mut self.tap {
                     effect = tap.end_effect(effect, instances);

@@ -37,6 +37,10 @@ impl Resends {
         Self { hub, open: BTreeMap::new(), due: BTreeSet::new() }
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.open.is_empty()
+    }
+
     /// Lets a call follow the get-or-start `id`.
     pub(crate) fn add(&mut self, id: RequestId, spec: ChildSpec, payload: Bytes) {
         let call = OpenCall {
@@ -99,6 +103,7 @@ impl Resends {
     }
 
     /// The next request that is due. A cancelled call starts no further child, and makes one last attempt.
+    #[inline]
     pub(crate) fn next_input(&mut self, now: Time) -> Option<Input> {
         self.next_timeout().filter(|at| *at <= now)?;
         let (_, id) = self.due.pop_first()?;

@@ -304,7 +304,18 @@ impl Links {
     ///
     /// These are the [urgent](Packet::is_urgent) packets, hang-ups and congestions, new links behind more than 1,024
     /// inputs, and the oldest inputs of a backlog of more than 65,536 inputs or 64 MiB.
+    #[inline]
     pub fn next_urgent(&mut self) -> Option<Input> {
+        if self.is_idle() { None } else { self.find_urgent() }
+    }
+
+    /// Whether no event waits. A driver asks for inputs much more often than it gets any.
+    #[inline]
+    fn is_idle(&self) -> bool {
+        self.translated.is_empty() && self.first_events.is_empty() && self.events.is_empty() && self.backlog.is_empty()
+    }
+
+    fn find_urgent(&mut self) -> Option<Input> {
         loop {
             if let Some(input) = self.next_input_from(|links| links.first_events.pop_front()) {
                 return Some(input);
@@ -374,8 +385,13 @@ impl Links {
     }
 
     /// The next input for the node.
+    #[inline]
     pub fn next_input(&mut self) -> Option<Input> {
-        self.next_input_from(Self::next_event)
+        if self.is_idle() {
+            None
+        } else {
+            self.next_input_from(Self::next_event)
+        }
     }
 
     fn next_input_from(&mut self, next_event: fn(&mut Self) -> Option<Event>) -> Option<Input> {
