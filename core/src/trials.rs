@@ -96,6 +96,8 @@ struct FailedKind {
     retried: Option<Key>,
     is_retry_open: bool,
     retry_at: Time,
+    /// Whether the failures are being reviewed for the next retry.
+    is_retry_due: bool,
     pause: Duration,
 }
 
@@ -109,6 +111,11 @@ struct Failure {
     counts: bool,
     /// Whether the state had left its node. A retry then needs another node to which the state can go.
     needs_way_back: bool,
+    /// Whether another release may have written the state since. The failure then still counts, but bars no try.
+    is_outdated: bool,
+    /// What the last review has seen: this node has an instance or the state of the child, and it is an owner.
+    is_here: bool,
+    is_owned: bool,
 }
 
 /// A child on whose state a node has failed.
@@ -247,6 +254,7 @@ impl Trials {
             retried: None,
             is_retry_open: false,
             retry_at: now + MIN_PAUSE,
+            is_retry_due: false,
             pause: MIN_PAUSE,
         });
         if failed.retried.as_ref() == Some(key) {
@@ -254,11 +262,17 @@ impl Trials {
         }
 
         let has_counted = failed.failures.get(key).is_some_and(|earlier| earlier.counts);
-        let counts = counts || has_counted;
-        let needs_way_back = holder == site.me.node;
-        failed
-            .failures
-            .insert(key.clone(), Failure { start: start.dot, reason, holder, counts, needs_way_back });
+        let failure = Failure {
+            start: start.dot,
+            reason,
+            counts: counts || has_counted,
+            needs_way_back: holder == site.me.node,
+            holder,
+            is_outdated: false,
+            is_here: true,
+            is_owned: false,
+        };
+        failed.failures.insert(key.clone(), failure);
         failed.changed.insert(key.clone());
         self.is_review_due = true;
         true
@@ -298,11 +312,14 @@ impl Trials {
                 failed.retry_soon(now + MIN_PAUSE);
             }
 
-            if has_new_view || failed.retry_at <= now {
+            let was_retry_due = core::mem::replace(&mut failed.is_retry_due, failed.retry_at <= now);
+            if has_new_view || failed.is_retry_due && !was_retry_due {
                 failed.changed = failed.failures.keys().cloned().collect();
             }
 
             let mut diverted = failed.follow_states(now, site, &self.pending);
+            self.is_review_due |= !failed.changed.is_empty();
+
             let has_taken_others = self.passed.contains_key(kind);
             let is_only_state = self.probation == Probation::Failed && !has_taken_others;
             let is_whole = failed.counted() >= if is_only_state { 1 } else { FAILURES_OF_A_KIND };
@@ -370,7 +387,8 @@ impl FailedKind {
 
     fn refusal(&self, kind: &Kind, is_whole: bool, has_taken_others: bool) -> Option<Refusal> {
         let (_, example) = self.example()?;
-        let mut children: Vec<ChildId> = self.failures.keys().map(|key| key.id.clone()).collect();
+        let current = self.failures.iter().filter(|(_, failure)| !failure.is_outdated);
+        let mut children: Vec<ChildId> = current.map(|(key, _)| key.id.clone()).collect();
         children.sort_unstable();
 
         let retried = self.retried.as_ref().filter(|_| self.is_retry_open);
@@ -389,12 +407,14 @@ impl FailedKind {
         self.pause = MIN_PAUSE;
     }
 
-    /// Forgets the failures that are over. Returns the children whose refused states have reached another node.
+    /// Reviews a slice of the changed failures, and forgets those that are over. Returns the children whose refused
+    /// states have reached another node.
     fn follow_states(&mut self, now: Time, site: &Site, pending: &BTreeMap<u64, Option<Origin>>) -> Vec<Key> {
         let mut diverted = Vec::new();
         let mut has_recovered = false;
         let mut has_passed_on = false;
-        let changed = core::mem::take(&mut self.changed);
+        let changed = core::iter::from_fn(|| self.changed.pop_first());
+        let changed: BTreeSet<Key> = changed.take(site.config().children_per_slice()).collect();
         self.failures.retain(|key, failure| {
             if !changed.contains(key) {
                 return true;
@@ -407,11 +427,18 @@ impl FailedKind {
                 return false;
             }
 
-            let rows = || site.registry.peer_rows(key).chain(site.registry.own_row(key));
+            let own_row = site.registry.own_row(key);
+            failure.is_here = own_row.is_some_and(|row| !row.awaits_restart());
+            failure.is_owned = site.owns(key);
+
+            let rows = || site.registry.peer_rows(key).chain(own_row);
             let holds = |row: &Row| row.state != RowState::Standby && *site.registry.node_of(row) == failure.holder;
             if rows().any(holds) {
                 return true;
             }
+
+            // A release that cannot serve fails on every state, but a state's type depends on its writer.
+            failure.is_outdated = !failure.needs_way_back;
 
             // A newer node's state is likely to end with that node. An older node's child goes on in an older release.
             let goes_on = failure.counts || failure.holder == site.me.node;
@@ -447,28 +474,25 @@ impl FailedKind {
         is_whole: bool,
         has_way_back: impl Fn(&Key) -> bool,
     ) -> Option<Key> {
-        if now < self.retry_at {
+        if !self.is_retry_due || now < self.retry_at || !self.changed.is_empty() {
             return None;
         }
 
+        self.is_retry_due = false;
         self.pause = (self.pause * 2).min(MAX_PAUSE);
         self.retry_at = now + self.pause;
-        let is_under_way = |key: &Key| site.registry.own_row(key).is_some_and(|row| !row.awaits_restart());
-        if self.failures.keys().any(is_under_way) {
+        if self.failures.values().any(|failure| failure.is_here) {
             return None;
         }
 
         let last = self.retried.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let later = self.failures.range::<Key, _>((last, Bound::Unbounded));
-        let may_retry = |(key, failure): &(&Key, &Failure)| {
-            let has_state = site.registry.peer_rows(key).next().is_some();
-            let risks_state = failure.needs_way_back && has_state && !has_way_back(key);
-            !risks_state && (is_whole || site.owns(key))
-        };
-        let next = later.chain(&self.failures).find(may_retry).map(|(key, _)| key.clone());
-        self.is_retry_open = next.is_some();
-        self.retried.clone_from(&next);
-        next
+        let next = later.chain(&self.failures).find(|(_, failure)| is_whole || failure.is_owned);
+        self.retried = next.map(|(key, _)| key.clone());
+
+        let risks_state = |key: &Key| site.registry.peer_rows(key).next().is_some() && !has_way_back(key);
+        self.is_retry_open = next.is_some_and(|(key, failure)| !failure.needs_way_back || !risks_state(key));
+        self.retried.clone().filter(|_| self.is_retry_open)
     }
 }
 

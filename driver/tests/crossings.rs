@@ -370,8 +370,6 @@ async fn a_state_that_fails_on_two_nodes_in_a_row_is_counted_as_lost() {
 
     scene.at(20_000).await;
     assert_eq!(n4.checkup().await.unwrap().hubs[0].lost_states, 1);
-    n4.leave(millis(5_000)).await.unwrap();
-    scene.at(40_000).await;
     assert_eq!(look(&subject).await, on("n1", 0));
     scene.at(70_000).await;
     assert_eq!(scene.diary.of("late"), []);
@@ -549,9 +547,7 @@ async fn a_publisher_ends_during_its_subscribers_aborted_moves() {
     scene.at(70_000).await;
     let published = scene.diary.of("tick").len() as u64;
     assert_eq!(look(&subject).await.0, "n2");
-    // A gap may be reported twice in a row.
-    let mut events = subject.call(Order::Events).await.unwrap();
-    events.dedup_by(|later, earlier| (*later, *earlier) == (0, 0));
+    let events = subject.call(Order::Events).await.unwrap();
     assert_eq!(events, Vec::from_iter((0..=published).chain([0])));
     assert_eq!(scene.diary.with_prefix("ended "), ["Stopped"]);
 }

@@ -144,7 +144,7 @@ impl Hub {
 
     /// The last copies that all other nodes refuse, with the reasons for the first of those children.
     pub(crate) fn refused_last_copies(&self) -> Option<LastCopies> {
-        if !self.placement.has_refusing_peer() {
+        if !self.placement.may_lack_takers(&self.site) {
             return None;
         }
 

@@ -39,9 +39,12 @@ impl Hub {
     /// The other node that hands its state to a standby.
     fn origin_of_state(&self, key: &Key, sequence: u64) -> Option<Origin> {
         let node = self.migrations.sender_of(sequence).filter(|node| **node != self.site.me.node)?;
+
+        // A node that had heard of only some members when it joined may rank ahead of the others.
+        let is_older = self.trials.is_trying() || self.site.is_older(node);
         Some(Origin {
             node: node.clone(),
-            is_trusted: self.site.is_older(node) && !self.placement.has_failed_on_a_peer(&self.site, key),
+            is_trusted: is_older && !self.placement.has_failed_on_a_peer(&self.site, key),
             has_failed: self.placement.unreadable_reason_on(&self.site, node, key).is_some(),
         })
     }
@@ -71,7 +74,7 @@ impl Hub {
     }
 
     /// Keeps the state of a successor that has handled nothing, as after a cold swap, if another node may take it.
-    /// A state that fails on two nodes in a row is given up, so that its child serves again.
+    /// A state that fails on two nodes in a row is given up, so that its child serves again elsewhere.
     fn successor_cannot_serve(
         &mut self,
         step: &mut Step<'_>,
@@ -86,7 +89,8 @@ impl Hub {
             .registry
             .own_row(key)
             .is_some_and(|row| row.state == RowState::Running);
-        let origin = self.trials.origin_of(sequence).filter(|origin| !origin.has_failed).cloned();
+        let is_second_failure = self.trials.origin_of(sequence).is_some_and(|origin| origin.has_failed);
+        let origin = self.trials.origin_of(sequence).filter(|_| !is_second_failure).cloned();
         let is_wanted =
             origin.is_some() && !self.accepts_loss_of(key) && self.placement.has_other_taker(&self.site, key);
 
@@ -104,6 +108,10 @@ impl Hub {
             self.stop_instance(step, key, sequence, StopReason::Moved);
         } else {
             self.migrations.report_lost(step, &self.site, key, &reason);
+        }
+
+        if is_second_failure && !self.accepts_loss_of(key) {
+            self.placement.report_failing(step, &self.site, &mut self.outbox, key, reason);
         }
     }
 

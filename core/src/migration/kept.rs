@@ -16,6 +16,9 @@ use crate::site::Site;
 use crate::step::{Step, truncate_error};
 use crate::time::Time;
 
+/// How long a state is kept at least after its successor could not serve. The next node may be backing off.
+const TIME_TO_PASS_ON: Duration = Duration::from_secs(5);
+
 impl Migrations {
     pub(crate) fn lost_states(&self) -> u64 {
         self.lost_states
@@ -71,6 +74,7 @@ impl Migrations {
         let mut source = Source::new(key.clone(), self.next_attempt(), now, Duration::ZERO);
         source.stage = Stage::Ending;
         source.stage_deadline = None;
+        source.kept_until = now + TIME_TO_PASS_ON;
         source.identity.belongings = belongings.lengths();
         self.end_source(sequence);
         self.add_source(sequence, source);

@@ -582,7 +582,12 @@ impl Migrations {
         if self.is_queued(key) || (site.quorum().is_leased() && !site.view.is_complete()) {
             return Some(now + site.move_settings(key).state_ttl);
         }
-        if self.source(sequence)?.has_successor_started {
+
+        let source = self.source(sequence)?;
+        if source.kept_until > now {
+            return Some(source.kept_until);
+        }
+        if source.has_successor_started {
             return None;
         }
 

@@ -52,6 +52,8 @@ pub(crate) struct Source {
     /// Whether the child's next owner has started a copy. Until it has, a kept state's deadline is extended while that
     /// owner is busy with other children.
     pub(super) has_successor_started: bool,
+    /// A kept state does not expire before this time.
+    pub(super) kept_until: Time,
     /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
     pub(super) has_lost_conflict: bool,
     /// The serial number of the view in which the child's home ordered this copy to move or to yield.
@@ -82,6 +84,7 @@ impl Source {
             frozen_since: now,
             stage_deadline: Some(now + limit),
             has_successor_started: false,
+            kept_until: now,
             has_lost_conflict: false,
             grant_view: 0,
             sending: None,

@@ -256,10 +256,12 @@ impl<'a> Planner<'a> {
     }
 
     /// Handles a child that has one serving copy while other nodes still keep the state of ended copies. A misplaced
-    /// copy ends if one of those states is later than its own. Otherwise it moves once the kept states are gone.
+    /// copy ends if one of those states is later than its own, and so does a copy that has handed that state over in a
+    /// hot swap. Otherwise it moves once the kept states are gone.
     fn resolve_kept_states(&mut self, one: &Claim<'_>, kept: &[&'a Claim<'a>]) {
         self.end(self.claims_in(Standby), StopReason::NotNeeded);
-        if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {
+        let may_have_handed_over = self.policy.is_hot_swap && !self.policy.merges_surplus_state;
+        if (may_have_handed_over || !self.is_placed(one)) && kept.iter().any(|claim| claim.rank() > one.rank()) {
             self.end_surplus(&[one]);
         } else if self.policy.merges_surplus_state {
             for claim in kept {

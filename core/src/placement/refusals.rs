@@ -10,11 +10,13 @@ use alloc::vec::Vec;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::Placement;
+use crate::config::Distribution;
 use crate::id::{ChildId, Kind, Member, NodeId};
 use crate::protocol::{KnownKinds, Phase, Refusal, Refusals};
-use crate::registry::{Key, Row};
+use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::sync::outbox::Outbox;
+use crate::view::ViewMember;
 use crate::wire::version::REFUSALS_SINCE;
 use crate::work::{Job, Work};
 
@@ -56,25 +58,20 @@ fn unknown_kind(node: &NodeId, kind: &Kind) -> SmolStr {
 
 /// Queues the children about which two versions of a member's refusals differ.
 fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
-    fn single_children(refusals: &Refusals) -> BTreeSet<&ChildId> {
-        let failed = refusals.failed.iter();
-        failed
-            .flat_map(|refusal| refusal.children.iter().filter(|id| Some(*id) != refusal.retried.as_ref()))
-            .collect()
+    /// Each child with whether it is to be tried again.
+    fn single_children(refusals: &Refusals) -> BTreeSet<(&ChildId, bool)> {
+        let refused = refusals.failed.iter().flat_map(|refusal| &refusal.children);
+        let retried = refusals.failed.iter().flat_map(|refusal| &refusal.retried);
+        refused.map(|id| (id, false)).chain(retried.map(|id| (id, true))).collect()
     }
 
-    fn whole_kinds(refusals: &Refusals) -> impl Iterator<Item = (&Kind, bool)> {
-        let whole = refusals.failed.iter().filter(|refusal| refusal.is_whole);
-        whole.map(|refusal| (&refusal.kind, refusal.has_taken_others))
-    }
-
-    if before.known != after.known || !whole_kinds(before).eq(whole_kinds(after)) {
+    if before.known != after.known || !before.whole_kinds().eq(after.whole_kinds()) {
         return work.reconcile_all();
     }
 
     let before = single_children(before);
     let after = single_children(after);
-    let hashes = before.symmetric_difference(&after).map(|id| Key::new(id).hash);
+    let hashes = before.symmetric_difference(&after).map(|(id, _)| Key::new(id).hash);
     work.add_ranges(hashes.map(|hash| (hash, hash)), Job::Reconcile);
 }
 
@@ -161,18 +158,23 @@ impl Placement {
 
     /// Why `node` takes no copy of the child, if it refuses the child.
     pub(crate) fn refusal_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
+        self.refusals.of(site, node).filter(|refusals| !refusals.is_empty())?;
+        self.refusal_of_record(site, node, key, site.registry.record(key)?)
+    }
+
+    /// [`Self::refusal_of`] for a caller that asks about many nodes.
+    pub(super) fn refusal_of_record(&self, site: &Site, node: &NodeId, key: &Key, record: &Record) -> Option<SmolStr> {
         let refusals = self.refusals.of(site, node)?;
-        let kind = &site.registry.winner(key)?.spec.kind;
+        let kind = &record.winner()?.spec.kind;
         if refusals.lacks(kind) {
             return Some(unknown_kind(node, kind));
         }
 
-        self.failure_on_states(site, node, key).cloned()
+        self.failure_on_states(site, node, key, record).cloned()
     }
 
     /// The part of [`Self::refusal_of`] that comes from the node's trials.
-    fn failure_on_states(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&SmolStr> {
-        let record = site.registry.record(key)?;
+    fn failure_on_states(&self, site: &Site, node: &NodeId, key: &Key, record: &Record) -> Option<&SmolStr> {
         let refusal = self.refusals.of(site, node)?.of_kind(&record.winner()?.spec.kind)?;
         let may_be_outdated = *node != site.me.node && site.protocol() < REFUSALS_SINCE;
         if may_be_outdated || refusal.retried.as_ref() == Some(&key.id) {
@@ -199,11 +201,11 @@ impl Placement {
         })
     }
 
-    /// Whether `node` gets the child despite its refusal, if the child's state would otherwise be lost. Two corrupt
-    /// states must not cost the other states of their kind.
-    pub(super) fn is_last_resort(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
-        self.refusal_of_kind(site, node, key)
-            .is_some_and(|refusal| refusal.has_taken_others && !refusal.names(&key.id))
+    /// Whether `node` gets the child despite its refusal, if the child's state would otherwise be lost. Neither two
+    /// corrupt states nor those of a bad release must cost the other states of their kind.
+    pub(super) fn is_last_resort(&self, site: &Site, node: &NodeId, key: &Key, kind: &Kind) -> bool {
+        let refusal = self.refusals.of(site, node).and_then(|refusals| refusals.of_kind(kind));
+        refusal.is_some_and(|refusal| !refusal.names(&key.id)) && !self.has_unreadable_spec(site, node, key)
     }
 
     /// Whether this node steps back for a kind that it refuses as a whole: it is not ready, and starts no such child.
@@ -239,9 +241,10 @@ impl Placement {
             return None;
         }
 
-        let reason = self.failure_on_states(site, &site.me.node, key)?;
-        let kind = &site.registry.winner(key)?.spec.kind;
-        let eligible = site.view.eligible_owners(&site.registry.record(key)?.placement_subject(key)?);
+        let record = site.registry.record(key)?;
+        let reason = self.failure_on_states(site, &site.me.node, key, record)?;
+        let kind = &record.winner()?.spec.kind;
+        let eligible = site.view.eligible_owners(&record.placement_subject(key)?);
         let has_stand_in = self.stand_ins(site, kind).any(|node| eligible.contains(&node));
         let fails = self.steps_back_for(site, kind) && !has_stand_in && !self.is_skipped_owner(site, key);
         fails.then(|| format_smolstr!("node `{}` takes no child of the kind `{kind}`: {reason}", site.me.node))
@@ -262,7 +265,7 @@ impl Placement {
                 return Some((node.clone(), unknown_kind(node, kind)));
             }
 
-            // A retry is likely to fail again, and a last resort is a taker.
+            // A retry is likely to fail again, and so is a node that has taken no state of the kind.
             let refusal = refusals.of_kind(kind)?;
             let refuses = refusal.names(&key.id) || (refusal.is_whole && !refusal.has_taken_others);
             refuses.then(|| (node.clone(), refusal.reason.clone()))
@@ -273,16 +276,25 @@ impl Placement {
         refusing.filter(|refusing| !refusing.is_empty())
     }
 
-    /// Whether another member may refuse any child of this node. If not, a leave need not visit the children.
-    pub(crate) fn has_refusing_peer(&self) -> bool {
+    /// Whether all takers may refuse some child of this node. If not, a leave need not visit the children.
+    pub(crate) fn may_lack_takers(&self, site: &Site) -> bool {
         let own_kinds = self.refusals.own_kinds.as_ref();
         let lacks_own_kind = |refusals: &Refusals| match own_kinds {
             Some(KnownKinds(kinds)) => kinds.iter().any(|kind| refusals.lacks(kind)),
             None => refusals.known.is_some(),
         };
 
-        let mut peers = self.refusals.peers.values();
-        peers.any(|(_, refusals)| !refusals.failed.is_empty() || lacks_own_kind(refusals))
+        let refuses = |node: &NodeId| {
+            let refusals = self.refusals.of(site, node);
+            refusals.is_some_and(|refusals| !refusals.failed.is_empty() || lacks_own_kind(refusals))
+        };
+
+        let others = || site.view.members().iter().filter(|(node, _)| **node != site.me.node);
+        let is_open = |seat: &ViewMember| seat.can_own() && !seat.attributes.cordoned && seat.attributes.weight > 0;
+        let may_go_anywhere =
+            site.config().distribution == Distribution::ConsistentHashing && !site.registry.has_constrained_starts();
+        let has_sure_taker = may_go_anywhere && others().any(|(node, seat)| is_open(seat) && !refuses(node));
+        !has_sure_taker && others().any(|(node, _)| refuses(node))
     }
 
     /// Whether an order to end the child's last copy may rest on a refusal. The end of a refusal can reach this node

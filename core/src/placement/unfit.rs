@@ -300,7 +300,7 @@ impl Placement {
         (counts && site.winner_of(key) == Some(report.dot)).then_some(report)
     }
 
-    fn has_unreadable_spec(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
+    pub(super) fn has_unreadable_spec(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
         self.unfit_report_of(site, node, key)
             .is_some_and(|report| report.cause == Cause::Unreadable)
     }
@@ -364,23 +364,23 @@ impl Placement {
         if !unfit.is_empty() && self.substitutes(site, &key, subject, owners, claims).is_empty() {
             let reads = |node: &NodeId| self.unreadable_reason_on(site, node, &key).is_none();
             let is_elsewhere = |claim: &Claim<'_>| claim.holds_child() && !owners.contains(&claim.node);
-            let stays = |claim: &Claim<'_>| {
-                let is_ready = site
-                    .view
-                    .members()
-                    .get(claim.node)
-                    .is_some_and(|seat| seat.phase == Phase::Ready);
-                is_elsewhere(claim) && is_ready && reads(claim.node)
-            };
+            let stays = |claim: &Claim<'_>| is_elsewhere(claim) && self.may_stay(site, &key, claim);
 
             // A failure may be over, so it does not keep a copy on a node that drains.
             unfit.retain(|node| {
-                let is_barred = refuses(node) && !self.is_last_resort(site, node, &key);
+                let is_barred = refuses(node) && !self.is_last_resort(site, node, &key, &spec.kind);
                 is_barred && claims.iter().any(is_elsewhere) || !reads(node) && claims.iter().any(stays)
             });
         }
 
         unfit
+    }
+
+    /// Whether the claim's member can go on with the child.
+    fn may_stay(&self, site: &Site, key: &Key, claim: &Claim<'_>) -> bool {
+        let seat = site.view.members().get(claim.node);
+        seat.is_some_and(|seat| seat.phase == Phase::Ready)
+            && self.unreadable_reason_on(site, claim.node, key).is_none()
     }
 
     /// Whether a member's claim keeps its place although the member is barred. A member on which the child fails must
@@ -402,7 +402,8 @@ impl Placement {
 
     /// The nodes to which the child may be assigned in place of a skipped owner: first those that have it already, then
     /// the distribution's next choices, then those on which it has failed. A custom distribution chooses as if only the
-    /// members that can run the child were there, so that its constraints hold.
+    /// members that can run the child were there, so that its constraints hold. Members that refuse the child's kind
+    /// come only if the child's state has no other place.
     pub(super) fn substitutes<'a>(
         &self,
         site: &'a Site,
@@ -424,7 +425,10 @@ impl Placement {
         claims: &[Claim<'a>],
         unable: Option<&NodeId>,
     ) -> Owners<'a> {
-        let is_unfit = |node: &NodeId| Some(node) == unable || self.is_unfit(site, node, key);
+        let record = site.registry.record(key);
+        let refuses = |node: &NodeId| record.is_some_and(|it| self.refusal_of_record(site, node, key, it).is_some());
+        let is_unfit =
+            |node: &NodeId| Some(node) == unable || self.unfit_report_of(site, node, key).is_some() || refuses(node);
         let members = site.view.members();
         let failing: Owners<'a> = members
             .keys()
@@ -448,20 +452,30 @@ impl Placement {
         };
 
         // A serving copy stays in place of a failing owner, also on a cordoned node.
-        let may_stay = |node: &NodeId| {
+        let can_keep = |node: &NodeId| {
             let has_share = members.get(node).is_some_and(|seat| seat.attributes.weight > 0);
             (is_custom || !failing.is_empty() && has_share) && site.view.can_own(node, subject)
         };
         let staying = claims
             .iter()
-            .filter(|claim| claim.is_current_in(RowState::Running) && may_stay(claim.node));
+            .filter(|claim| claim.is_current_in(RowState::Running) && can_keep(claim.node));
         for claim in staying {
             if !nodes.contains(&claim.node) {
                 nodes.push(claim.node);
             }
         }
 
-        nodes.retain(|node| !owners.contains(node) && self.unreadable_reason_on(site, node, key).is_none());
+        nodes.retain(|node| !owners.contains(node));
+        let reads = |node: &NodeId| !self.has_unreadable_spec(site, node, key) && !refuses(node);
+        let is_last_resort =
+            |node: &NodeId| subject.spec.is_some_and(|it| self.is_last_resort(site, node, key, &it.kind));
+        let mut holders = claims.iter().filter(|claim| claim.holds_child()).peekable();
+        let needs_last_resort = !nodes.iter().any(|node| reads(node))
+            && !owners.iter().any(|node| reads(node) || is_last_resort(node))
+            && holders.peek().is_some()
+            && !holders.any(|claim| self.may_stay(site, key, claim));
+        nodes.retain(|node| if needs_last_resort { is_last_resort(node) } else { reads(node) });
+
         nodes.sort_by_key(|node| {
             let failed = self.failure_report_of(site, node, key).and_then(Report::failed_round);
             let has_it =

@@ -36,13 +36,17 @@ pub struct Refusal {
     pub children: Vec<ChildId>,
     /// Whether the member refuses all other children of the kind too, except those that it has already.
     pub is_whole: bool,
-    /// Whether the member has taken other states of the kind. It is then the last resort for the untried children.
+    /// Whether the member has taken other states of the kind. A leave then counts on it for the untried children.
     pub has_taken_others: bool,
     /// The one child that the member wants to try again.
     pub retried: Option<ChildId>,
 }
 
 impl Refusals {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.known.is_none() && self.failed.is_empty()
+    }
+
     pub(crate) fn lacks(&self, kind: &Kind) -> bool {
         self.known.as_ref().is_some_and(|known| known.0.binary_search(kind).is_err())
     }

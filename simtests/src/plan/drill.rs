@@ -41,8 +41,7 @@ pub enum Drill {
     BadRelease,
 }
 
-/// Each drill with its counter and its weight. Drills that fit few clusters have higher weights. A drill without
-/// weight runs only by name.
+/// Each drill with its counter and its weight. Drills that fit few clusters have higher weights.
 pub(crate) const DRILLS: [(Drill, &str, u64); 13] = [
     (Drill::ShortCuts, "drill_short_cuts", 7),
     (Drill::Outage, "drill_outage", 1),
@@ -56,7 +55,7 @@ pub(crate) const DRILLS: [(Drill, &str, u64); 13] = [
     (Drill::DrainAndReboot, "drill_drain_and_reboot", 5),
     (Drill::Survivors, "drill_survivors", 10),
     (Drill::Broken, "drill_broken", 3),
-    (Drill::BadRelease, "drill_bad_release", 0),
+    (Drill::BadRelease, "drill_bad_release", 6),
 ];
 
 impl Drill {

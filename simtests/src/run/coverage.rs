@@ -39,16 +39,14 @@ const RARE_COUNTERS: &str = "\
     backup_restored backup_with_state request_forget alter_handler_hangs call_fails child_altered_badly \
     child_hangs_on_start clock_ahead disk_failed mailbox_full reconfigured restored_by_and_by save_cut_short \
     save_failed save_not_put_in_place state_big state_hangs state_refused state_slow state_stale stayed_for_quorum \
-    monitor_idle take_hangs take_slow take_refused trial_refused_newcomer trial_setting trial_shards";
+    monitor_idle take_hangs take_slow take_refused trial_refused_newcomer trial_setting trial_shards \
+    release_lacks_kinds release_has_other_type release_writes_new_type release_cannot_serve";
 
 /// The checks that judge few runs, beside the rare steps of the proofs.
 const RARE_CHECKS: &str = "CUT KEPT";
 
 /// The branches that only a few seeds in a thousand reach.
 const RAREST: &str = "MergeOfferedAgain RestoreRejoins RowBehindRumor";
-
-/// The counter and the branch of the drill that sweeps do not draw.
-const UNDRAWN: &str = "drill_bad_release StatePassedOn";
 
 /// Whether the report lists a feature. The other rows only say how long a run is, or what it leaves out.
 fn is_reported(row: &Row) -> bool {
@@ -155,7 +153,6 @@ impl Summary {
                     .chain(DRILLS.map(|drill| drill.1)),
             );
             names.retain(|name| self.seeds >= SEEDS_FOR_ALL || !words(RAREST).contains(name));
-            names.retain(|name| !words(UNDRAWN).contains(name));
             pairs.extend(strategies::all_pairs());
         }
 
