@@ -103,6 +103,7 @@ struct FailedKind {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Failure {
+    at: Time,
     start: Dot,
     reason: SmolStr,
     /// The node that has the state.
@@ -157,6 +158,13 @@ impl Trials {
     /// Whether the node has yet to try its first states.
     pub(crate) fn is_trying(&self) -> bool {
         matches!(self.probation, Probation::Ahead | Probation::Waiting(_))
+    }
+
+    /// Ends a new node's wait for its first states with the next review.
+    pub(crate) fn cut_wait_short(&mut self, now: Time) {
+        if let Probation::Waiting(wait) = &mut self.probation {
+            wait.until = now;
+        }
     }
 
     pub(crate) fn is_pending(&self, sequence: u64) -> bool {
@@ -244,7 +252,8 @@ impl Trials {
 
         // The failures of other kinds must not hide those that decide on this kind.
         let counted = self.failed.get(&start.spec.kind).map_or(0, FailedKind::counted);
-        if is_full && !(counts && counted < FAILURES_OF_A_KIND) {
+        let is_decisive = counts && counted < FAILURES_OF_A_KIND;
+        if is_full && !is_decisive && !self.failed.get_mut(&start.spec.kind).is_some_and(FailedKind::make_room) {
             return false;
         }
 
@@ -263,6 +272,7 @@ impl Trials {
 
         let has_counted = failed.failures.get(key).is_some_and(|earlier| earlier.counts);
         let failure = Failure {
+            at: now,
             start: start.dot,
             reason,
             counts: counts || has_counted,
@@ -383,6 +393,17 @@ impl FailedKind {
 
     fn counted(&self) -> usize {
         self.failures.values().filter(|failure| failure.counts).count()
+    }
+
+    /// Forgets the oldest failure that the refusal of the whole kind makes needless. Returns false if there is none.
+    fn make_room(&mut self) -> bool {
+        if self.counted() <= FAILURES_OF_A_KIND {
+            return false;
+        }
+
+        let needless = self.failures.iter().filter(|(_, failure)| !failure.is_here);
+        let oldest = needless.min_by_key(|(_, failure)| failure.at).map(|(key, _)| key.clone());
+        oldest.is_some_and(|key| self.failures.remove(&key).is_some())
     }
 
     fn refusal(&self, kind: &Kind, is_whole: bool, has_taken_others: bool) -> Option<Refusal> {

@@ -122,6 +122,10 @@ impl Hub {
 
     pub(super) fn review_trials(&mut self, step: &mut Step<'_>) {
         let site = &self.site;
+        if self.trials.is_trying() && self.placement.have_all_others_stepped_back(site) {
+            self.trials.cut_wait_short(step.now);
+        }
+
         let is_ready = || site.presence().readiness(site.config(), site, site.quorum()).is_ok();
         let takes = |key: &Key| !self.placement.is_unfit(site, &site.me.node, key);
         let has_way_back = |key: &Key| self.placement.has_other_taker(site, key);

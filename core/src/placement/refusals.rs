@@ -220,13 +220,24 @@ impl Placement {
             let refusals = self.refusals.of(site, node);
             let lacks_kind = refusals.is_some_and(|refusals| refusals.lacks(kind));
             let refuses_any = refusals.is_some_and(|refusals| refusals.whole_kinds().next().is_some());
-            !lacks_kind && (site.is_older(node) || !refuses_any)
+            // A new member is not ready before its view is complete.
+            !lacks_kind && (site.is_older(node) || !refuses_any && site.view.is_complete())
         };
 
         let ready = site.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
         ready
             .map(|(node, _)| node)
             .filter(move |node| **node != site.me.node && serves_instead(node))
+    }
+
+    /// Whether each other member refuses a whole kind, and so counts on this node to be ready.
+    pub(crate) fn have_all_others_stepped_back(&self, site: &Site) -> bool {
+        let members = site.view.members().iter();
+        let mut others = members
+            .filter(|(node, seat)| **node != site.me.node && seat.phase == Phase::Ready)
+            .peekable();
+        let refuses_kind = |node| self.refusals.of(site, node).is_some_and(|it| it.whole_kinds().next().is_some());
+        others.peek().is_some() && others.all(|(node, _)| refuses_kind(node))
     }
 
     /// Whether a refusal keeps this node from being ready.

@@ -11,7 +11,7 @@ use process_hub::{Child as _, NodeHandle, NodeOptions};
 use process_hub_checks::busy::{Child, History, Leave, Losses, Span, Verb};
 use process_hub_madsim::{Cluster, note};
 
-use super::child::{Keeper, Message, with_kind};
+use super::child::{Keeper, with_kind};
 use super::plan::{Act, Dice, Finale, Plan};
 use super::record::Record;
 use super::requests::Sender;
