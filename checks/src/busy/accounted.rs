@@ -68,7 +68,8 @@ fn casts(history: &History, report: &mut Report) {
         let loss = cast.handled_at.is_empty().then(|| history.describe(number));
         let has_lasting_receiver =
             !history.may_be_removed(cast.targets[0], cast.queued()) && !is_for_itself(history, cast);
-        if cast.verb == Verb::ConfirmedCast && has_lasting_receiver {
+        // Only its sender's node knows of a cast that has not crossed a broken link.
+        if cast.verb == Verb::ConfirmedCast && has_lasting_receiver && !may_be_on_broken_link(history, cast) {
             confirmed.push(loss.clone());
         }
         accepted.push(loss);

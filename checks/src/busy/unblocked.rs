@@ -14,7 +14,7 @@ const PROTOCOL: Duration = Duration::from_millis(1_500);
 const ANSWERS: Duration = Duration::from_secs(5);
 /// How long a node may back off after a child has made its move fail.
 const BACK_OFF: Duration = Duration::from_secs(30);
-/// A move fails if `accept_handover` takes this long. The callback may still end by itself before it is cut.
+/// A move fails if a state's transfer and `accept_handover` take this long. The callback may still end before it is cut.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A callback that has waited no longer than this for an answer is at work.
 const ROUND_TRIP: Duration = Duration::from_millis(500);
@@ -43,7 +43,7 @@ fn transfers(history: &History, span: Span) -> Duration {
 fn is_hindered(history: &History, child: usize, span: Span) -> bool {
     history.callbacks_of(child).any(|(_, it)| {
         let is_of_move = matches!(it.occasion, Occasion::Start | Occasion::Accept | Occasion::Prepare);
-        let is_late = it.is_cut || it.occasion == Occasion::Accept && it.span.length() >= STATE_TIMEOUT;
+        let is_late = it.is_cut || it.occasion == Occasion::Accept && it.span.length() + ROUND_TRIP >= STATE_TIMEOUT;
         let has_failed = it.has_failed && it.occasion != Occasion::Message || is_late && is_of_move;
         has_failed && Span { from: it.span.to, to: it.span.to.saturating_add(BACK_OFF) }.overlaps(span)
     })
@@ -101,9 +101,16 @@ fn time_to_move(history: &History, child: usize, span: Span, rounds: usize) -> D
         }
     }
 
+    // A node starts no successor before its former instance of the child has ended.
+    let instances = history.instances_of(child).map(|(_, it)| it.lifetime);
+    let former = instances
+        .filter(|it| it.from < span.from && span.contains(it.to))
+        .count()
+        .saturating_sub(1);
+
     // In a hot swap, a handler can begin just before each successor is ready.
     messages.sort();
-    for _ in 0..rounds {
+    for _ in 0..rounds + former {
         needed += messages.pop().unwrap_or_default() + GRACE;
     }
     needed

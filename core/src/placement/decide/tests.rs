@@ -210,7 +210,8 @@ fn divergent_states_are_merged_or_dropped() {
         &[
             ("a:serves b:serves", "a", "a End(Superseded)"),
             ("b:serves a:serves", "a", "b End(Superseded)"),
-            ("a:serves b:kept", "a", "b End(Superseded)"),
+            ("a:serves b:kept", "a", "a End(Superseded)"),
+            ("b:kept a:serves", "a", "b End(Superseded)"),
             ("a:serves b:kept", "c", "a End(Superseded)"),
             ("a:kept b:kept", "a", "a End(Superseded)"),
             ("a:kept b:kept c:standby", "c", "a End(Superseded), c End(NotNeeded)"),

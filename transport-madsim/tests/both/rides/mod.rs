@@ -32,19 +32,19 @@ async fn take_rides(cluster: &Cluster) -> Vec<String> {
 
     let client = async |number| {
         let ride = format!("ride{number}");
-        let stage = async || cluster.call_or_start::<Ride>(&ride, (), RideMessage::Stage).await;
-        let stage_now = async || cluster.ask(&ride, async |it: ChildRef<Ride>| it.stage().await).await;
-        stage().await;
+        // A ride that has begun on a node behind a partition is lost with that node's disk.
+        let is_done = async || {
+            let reply = cluster.call_or_start::<Ride>(&ride, (), RideMessage::Stage).await;
+            matches!(reply, RideReply::Stage(Stage::Done))
+        };
         for _ in 0..100 {
-            if stage_now().await == Stage::Done {
+            if is_done().await {
                 break;
             }
             cluster.sleep(POLL_PERIOD).await;
         }
 
-        cluster
-            .until_async(&format!("{ride} is done"), async || stage_now().await == Stage::Done)
-            .await;
+        cluster.until_async(&format!("{ride} is done"), is_done).await;
         ride
     };
     cluster.workload(8, client).await
