@@ -418,7 +418,7 @@ impl FailedKind {
             reason: example.reason.clone(),
             children,
             is_whole,
-            has_taken_others,
+            is_last_resort: has_taken_others || self.failures.values().all(|failure| !failure.needs_way_back),
             retried: retried.map(|key| key.id.clone()),
         })
     }

@@ -547,7 +547,8 @@ async fn a_publisher_ends_during_its_subscribers_aborted_moves() {
     scene.at(70_000).await;
     let published = scene.diary.of("tick").len() as u64;
     assert_eq!(look(&subject).await.0, "n2");
+    // The successor cannot know that no publisher has come and gone during the move, so it gets a gap of its own.
     let events = subject.call(Order::Events).await.unwrap();
-    assert_eq!(events, Vec::from_iter((0..=published).chain([0])));
+    assert_eq!(events, Vec::from_iter((0..=published).chain([0, 0])));
     assert_eq!(scene.diary.with_prefix("ended "), ["Stopped"]);
 }

@@ -65,7 +65,12 @@ fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
         refused.map(|id| (id, false)).chain(retried.map(|id| (id, true))).collect()
     }
 
-    if before.known != after.known || !before.whole_kinds().eq(after.whole_kinds()) {
+    fn whole_kinds(refusals: &Refusals) -> impl Iterator<Item = (&Kind, bool)> {
+        let whole = refusals.failed.iter().filter(|refusal| refusal.is_whole);
+        whole.map(|refusal| (&refusal.kind, refusal.is_last_resort))
+    }
+
+    if before.known != after.known || !whole_kinds(before).eq(whole_kinds(after)) {
         return work.reconcile_all();
     }
 
@@ -205,7 +210,8 @@ impl Placement {
     /// corrupt states nor those of a bad release must cost the other states of their kind.
     pub(super) fn is_last_resort(&self, site: &Site, node: &NodeId, key: &Key, kind: &Kind) -> bool {
         let refusal = self.refusals.of(site, node).and_then(|refusals| refusals.of_kind(kind));
-        refusal.is_some_and(|refusal| !refusal.names(&key.id)) && !self.has_unreadable_spec(site, node, key)
+        refusal.is_some_and(|refusal| refusal.is_last_resort && !refusal.names(&key.id))
+            && !self.has_unreadable_spec(site, node, key)
     }
 
     /// Whether this node steps back for a kind that it refuses as a whole: it is not ready, and starts no such child.
@@ -276,9 +282,9 @@ impl Placement {
                 return Some((node.clone(), unknown_kind(node, kind)));
             }
 
-            // A retry is likely to fail again, and so is a node that has taken no state of the kind.
+            // A retry is likely to fail again, and so is a last resort.
             let refusal = refusals.of_kind(kind)?;
-            let refuses = refusal.names(&key.id) || (refusal.is_whole && !refusal.has_taken_others);
+            let refuses = refusal.names(&key.id) || refusal.is_whole;
             refuses.then(|| (node.clone(), refusal.reason.clone()))
         };
 

@@ -36,8 +36,9 @@ pub struct Refusal {
     pub children: Vec<ChildId>,
     /// Whether the member refuses all other children of the kind too, except those that it has already.
     pub is_whole: bool,
-    /// Whether the member has taken other states of the kind. A leave then counts on it for the untried children.
-    pub has_taken_others: bool,
+    /// Whether the untried children may go to the member if their states have no other place: it has taken other states
+    /// of the kind, or has failed only to decode. A try then costs no state.
+    pub is_last_resort: bool,
     /// The one child that the member wants to try again.
     pub retried: Option<ChildId>,
 }

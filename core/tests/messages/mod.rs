@@ -148,7 +148,7 @@ fn refusals() -> Batch {
         reason: "missing field".into(),
         children: vec![child("c1"), child("c2")],
         is_whole: true,
-        has_taken_others: false,
+        is_last_resort: false,
         retried: Some(child("c2")),
     };
     let refusals = Refusals { version: 300, known: Some(KnownKinds(vec![kind])), failed: vec![refusal] };

@@ -466,7 +466,7 @@ impl Draw<'_> {
             reason: "no".into(),
             children: draw.some(Self::child),
             is_whole: draw.coin(),
-            has_taken_others: draw.coin(),
+            is_last_resort: draw.coin(),
             retried: draw.coin().then(|| draw.child()),
         };
         Refusals {
