@@ -114,8 +114,9 @@ struct Failure {
     needs_way_back: bool,
     /// Whether another release may have written the state since. The failure then still counts, but bars no try.
     is_outdated: bool,
-    /// What the last review has seen: this node has an instance or the state of the child, and it is an owner.
+    /// Whether this node had an instance or the state of the child at the last review.
     is_here: bool,
+    /// Whether this node was an owner of the child at the last review.
     is_owned: bool,
 }
 

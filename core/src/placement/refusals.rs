@@ -207,7 +207,7 @@ impl Placement {
     }
 
     /// Whether `node` gets the child despite its refusal, if the child's state would otherwise be lost. Neither two
-    /// corrupt states nor those of a bad release must cost the other states of their kind.
+    /// corrupt states nor those of a bad release may cost the other states of their kind.
     pub(super) fn is_last_resort(&self, site: &Site, node: &NodeId, key: &Key, kind: &Kind) -> bool {
         let refusal = self.refusals.of(site, node).and_then(|refusals| refusals.of_kind(kind));
         refusal.is_some_and(|refusal| refusal.is_last_resort && !refusal.names(&key.id))
