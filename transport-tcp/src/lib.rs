@@ -39,6 +39,9 @@
 //! [secret](NodeBuilder::cookie) and TLS. With a [data directory](NodeBuilder::data_dir), the children start again
 //! after all nodes were down.
 //!
+//! `start` installs no signal handler, so each stop of this program is a crash. A service calls `NodeBuilder::run`
+//! instead, which turns handover on, and moves the children away on SIGTERM.
+//!
 //! | default feature | adds |
 //! |---|---|
 //! | `tls` | `NodeBuilder::tls`: mutual TLS between nodes |
