@@ -16,6 +16,7 @@ const BIDS_IN_A_ROW: usize = 5;
 
 pub fn config() -> Result<HubConfig, BoxError> {
     Ok(HubConfig {
+        // `NodeBuilder::run` turns handover on too, but the tests start their nodes without `run`.
         migration: Migration::hot_swap().with_handover(),
         ..HubConfig::new("auction".parse()?)
     })

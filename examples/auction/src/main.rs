@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use auction::{Agent, AgentCalls, BoxError, Lot};
-use process_hub::Hub;
-use process_hub::tcp::{Node, Signals};
+use process_hub::tcp::Node;
+use process_hub::{Hub, NodeHandle};
 
 /// The lot's first deadline. The agents bid for longer, so their late bids extend the deadline.
 const LOT_SPAN: Duration = Duration::from_secs(20);
@@ -21,8 +21,11 @@ async fn main() -> Result<(), BoxError> {
         return Err("usage: [SELL=LOT] auction NAME OWN_ADDRESS PEER_ADDRESS...".into());
     };
 
-    let signals = Signals::new();
-    let node = Node::builder(name).listen(listen).join(join).start().await?;
+    // At SIGTERM or ctrl-c, the lots and agents move to the other nodes.
+    Node::builder(name).listen(listen).join(join).run(serve).await
+}
+
+async fn serve(node: NodeHandle) -> Result<(), BoxError> {
     let hub = auction::open(&node).await?;
 
     if let Ok(lot) = std::env::var("SELL") {
@@ -33,7 +36,7 @@ async fn main() -> Result<(), BoxError> {
         });
     }
 
-    Ok(signals.leave(&node).await?)
+    std::future::pending().await
 }
 
 /// Lets the agents bid for half a minute, and prints what each has seen.

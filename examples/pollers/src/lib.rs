@@ -24,18 +24,25 @@ pub struct Service {
 
 /// Opens the service on a node, for the devices `dev0`, `dev1`… at the address `site`.
 pub async fn open(node: &NodeHandle, site: &str, devices: usize) -> Result<Service, BoxError> {
+    // `NodeBuilder::run` turns handover on too, but a simulation starts its nodes without `run`.
+    let mut moving = config("pollers")?;
+    moving.migration = Migration::hot_swap().with_handover();
+
     let specs: Result<Vec<_>, _> = (0..devices).map(|n| ChildSpec::of::<Poller>(format!("dev{n}"), ())).collect();
     let pollers = node
-        .hub(config("pollers", "migration", "hot:handover")?)
+        .hub(moving)
         .child::<Poller>()
         .resource(Feed::at(site))
         .static_children(specs?)
         .start()
         .await?;
 
+    let mut replicated = config("watchdogs")?;
+    replicated.set("redundancy", "replication:2:active-passive")?;
+
     let spec = ChildSpec::of::<Watchdog>("watchdog", site.to_owned())?;
     let watchdogs = node
-        .hub(config("watchdogs", "redundancy", "replication:2:active-passive")?)
+        .hub(replicated)
         .child::<Watchdog>()
         .resource(pollers.clone())
         .static_children([spec])
@@ -46,9 +53,8 @@ pub async fn open(node: &NodeHandle, site: &str, devices: usize) -> Result<Servi
 }
 
 /// Without a quorum, both sides of a partition would compete for each device.
-fn config(hub: &str, setting: &str, value: &str) -> Result<HubConfig, BoxError> {
+fn config(hub: &str) -> Result<HubConfig, BoxError> {
     let mut config = HubConfig::new(hub.parse()?);
     config.set("partition", "majority:3")?;
-    config.set(setting, value)?;
     Ok(config)
 }

@@ -2,7 +2,8 @@
 
 mod console;
 
-use process_hub::tcp::{Node, Signals};
+use process_hub::NodeHandle;
+use process_hub::tcp::Node;
 
 const DEVICES: usize = 12;
 
@@ -15,11 +16,13 @@ async fn main() -> Result<(), pollers::BoxError> {
         return Err("usage: pollers NAME SITE_ADDRESS OWN_ADDRESS PEER_ADDRESS...".into());
     };
 
-    let signals = Signals::new();
-    let node = Node::builder(name).listen(listen).join(join).start().await?;
-    let service = pollers::open(&node, site, DEVICES).await?;
-    console::spawn(node.clone(), service.pollers);
-
     // At SIGTERM or ctrl-c, the pollers move to the other nodes.
-    Ok(signals.leave(&node).await?)
+    let builder = Node::builder(name).listen(listen).join(join);
+    builder.run(async |node| serve(node, site).await).await
+}
+
+async fn serve(node: NodeHandle, site: &str) -> Result<(), pollers::BoxError> {
+    let service = pollers::open(&node, site, DEVICES).await?;
+    console::spawn(node, service.pollers);
+    std::future::pending().await
 }

@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use process_hub::{Hub, HubConfig, MessageFor};
+use process_hub::{Hub, HubConfig, MessageFor, Migration};
 use process_hub_tcp::admin::Admin;
 use process_hub_tcp::{Node, Signals, leave_on_signal};
 use tokio::net::TcpListener;
@@ -27,10 +27,12 @@ async fn main() -> anyhow::Result<()> {
     };
 
     let store = Store::open(database).with_context(|| format!("cannot open {database}"))?;
+
+    // The server must finish its requests before the leave, so this program takes the parts of `NodeBuilder::run`.
     let node = Node::builder(name).listen(listen).join(join).start().await?;
 
     // A handover spends at most half of this timeout on `Session::REPLY_GRACE`.
-    let migration = "hot:handover:state_query_timeout=10s".parse()?;
+    let migration = "hot:state_query_timeout=10s".parse::<Migration>()?.with_handover();
     let config = HubConfig { migration, ..HubConfig::new("sessions".parse()?) };
     let hub = node.hub(config).resource(store).child::<Session>().start().await?;
 
