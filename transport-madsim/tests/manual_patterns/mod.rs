@@ -8,7 +8,7 @@ mod catch_up;
 fn the_pages_show_these_programs() {
     for (page, program) in [
         (include_str!("../../../docs/children/recipe-calls.md"), include_str!("calls.rs")),
-        (include_str!("../../../docs/children/recipe-catch-up.md"), include_str!("catch_up.rs")),
+        (include_str!("../../../docs/children/recipe-events.md"), include_str!("catch_up.rs")),
     ] {
         assert!(page.contains(&format!("```rust,ignore\n{program}```")));
     }
