@@ -10,7 +10,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use process_hub_core::Time;
-use process_hub_core::config::{HubConfig, NodeConfig};
+use process_hub_core::config::{HubConfig, Migration, NodeConfig};
 use process_hub_core::driver::{Effect, Reply};
 use process_hub_core::id::{Addr, ChildId, HubId, Kind, NodeId, RequestId};
 use process_hub_core::spec::ChildSpec;
@@ -64,7 +64,7 @@ impl Server {
         node.join = join.to_vec();
 
         let mut hub = HubConfig::new(HubId::new("game")?);
-        hub.set("migration", "hot:handover")?;
+        hub.migration = Migration::hot_swap().with_handover();
         hub.set("partition", "majority:3")?;
         hub.set("stop_timeout", "100ms")?;
         hub.set("recovery_grace", "1s")?;
