@@ -14,7 +14,7 @@ use crate::config::Synchronization;
 use crate::id::{Member, NodeId};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
-use crate::protocol::{Batch, HubMessage};
+use crate::protocol::{Batch, HubMessage, Phase};
 use crate::step::Step;
 use crate::sync::recipients::{Reached, choose};
 use crate::sync::stream::{Arrival, Outbound};
@@ -48,7 +48,9 @@ pub(super) fn spread(
     };
 
     let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listing_complete);
-    let by_gossip = peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
+    // A goodbye takes each link, because its acknowledgement must show that the casts and replies on that link have arrived.
+    let is_goodbye = batch.phase == Some(Phase::Leaving);
+    let by_gossip = !is_goodbye && peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
     for Peer { channel, .. } in peers.values_mut() {
         match &mut channel.outbound {
             Some(out) if by_gossip && out.is_listing_complete() => {
