@@ -179,19 +179,24 @@ impl Membership {
 
     /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a
     /// hello, replies with the reason. If the sender has forgotten this node too, the side without a majority accepts
-    /// the rejection, since neither would otherwise learn why they stay apart.
+    /// the rejection, since neither would otherwise learn why they stay apart. Both sides have a majority if a third
+    /// member accepts both, so in the end a majority accepts the rejection too.
     pub(crate) fn reject_past_incarnation(&mut self, update: &mut Update<'_, '_>, from: &Member, body: &HubMessage) {
         let HubMessage::Hello(hello) = body else { return };
         if hello.answer {
             self.send_hello(update, &from.node, false);
         }
 
+        let is_forgotten = self.presence.incarnations().is_forgotten(&from.node);
+        let Some(known) = hello.known.as_ref().filter(|_| is_forgotten) else { return };
+        let is_mutual = known.forgotten && known.member == self.topology.me && hello.phase != Phase::Leaving;
+        let has_waited = is_mutual && self.presence.note_standoff(update.step.now);
+
         // Both counts include this node.
         let on_this_side = self.topology.peers.accepted().count() + 1;
         let all = self.topology.peers.len() + 1;
         let has_majority = 2 * on_this_side > all;
-        let gives_way = !has_majority && self.presence.incarnations().is_forgotten(&from.node);
-        if gives_way && let Some(known) = &hello.known {
+        if !has_majority || has_waited {
             self.receive_rejection(update, &from.node, known);
         }
     }

@@ -3,6 +3,7 @@
 
 use alloc::vec::Vec;
 use core::fmt;
+use core::time::Duration;
 
 use crate::hook::HookEvent;
 use crate::id::{Boot, Member, NodeId};
@@ -14,10 +15,14 @@ use crate::quorum::Quorum;
 use crate::registry::{MAX_ORIGINS, Registry};
 use crate::steering::SteerError;
 use crate::step::Step;
+use crate::time::Time;
 
 /// With this many nodes that are neither up nor forgotten, a hub gets a `Crowded` warning: its operator probably never
 /// runs `forget` for nodes that are gone.
 const ABSENT_WARNING_THRESHOLD: usize = 100;
+
+/// Longer than the longest pause between two repeats of a hello.
+const MAX_STANDOFF_PAUSE: Duration = Duration::from_secs(30);
 
 /// A warning that a hub's history of nodes has grown so large that an operator should act. It comes long before any
 /// limit is reached.
@@ -113,6 +118,15 @@ impl Presence {
         }
 
         false
+    }
+
+    /// Records a hello from a member that has forgotten this node, and that this node has forgotten. Returns whether
+    /// that member has had the time to give way.
+    pub(crate) fn note_standoff(&mut self, now: Time) -> bool {
+        let series = self.standoff.filter(|(_, last)| now.since(*last) < MAX_STANDOFF_PAUSE);
+        let first = series.map_or(now, |(first, _)| first);
+        self.standoff = Some((first, now));
+        now.since(first) >= 3 * SEARCH_TIMEOUT
     }
 
     /// See [`Hub::crowded`](crate::Hub::crowded).

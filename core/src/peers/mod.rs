@@ -45,6 +45,9 @@ pub(crate) struct Presence {
     /// report.
     forgotten_by: BTreeSet<NodeId>,
     forgotten_at: Time,
+    /// The first and the last time of a series of hellos from members that this node has forgotten, and that have
+    /// forgotten this node.
+    standoff: Option<(Time, Time)>,
     /// Whether this node has withdrawn from the hub because most members report that an operator has forgotten it.
     has_withdrawn: bool,
     /// The node was asked to leave, but defers that while a joiner needs it.
@@ -86,6 +89,7 @@ impl Presence {
             boot_to_exceed: None,
             forgotten_by: BTreeSet::new(),
             forgotten_at: now,
+            standoff: None,
             has_withdrawn: false,
             leave_deferred: false,
             departure: departure::Departure::default(),
@@ -140,6 +144,7 @@ impl Presence {
         self.incarnations
             .record(&me.node, Incarnation { boot: me.boot, start_boot: self.start_boot, forgotten: false });
         self.forgotten_by.clear();
+        self.standoff = None;
     }
 
     pub(crate) fn peer_dropped(&mut self, phase: Phase, peers: &mut Peers, peer: &Peer) {
