@@ -109,7 +109,11 @@ impl Hub {
             if asks || peer.channel.outbound().is_some_and(Outbound::is_unanswered) {
                 self.update_membership(step, |membership, update| membership.send_hello(update, &member.node, asks));
             }
+
             self.retransmit(step, &member.node);
+            if let Some(channel) = self.site.membership.peers_mut().channel_mut(&member.node) {
+                channel.confirm_gap();
+            }
         }
         self.calls.inquire(step, &self.site, member);
     }

@@ -243,6 +243,13 @@ impl Channel {
         true
     }
 
+    /// See [`Outbound::confirm_gap`].
+    pub(crate) fn confirm_gap(&mut self) {
+        if let Some(out) = &mut self.outbound {
+            out.confirm_gap();
+        }
+    }
+
     /// Handles the first timeout on an open link by repeating a single batch. Returns false for any other timeout.
     pub(crate) fn probe_tail(&mut self, step: &mut Step<'_>) -> bool {
         let out = self.outbound.as_mut().filter(|_| self.is_linked);

@@ -84,6 +84,8 @@ pub(crate) struct Outbound {
     tries: u32,
     /// While resending after a gap: the number of the last batch resent, and the number to stop before.
     resend_range: Option<(u64, u64)>,
+    /// Whether that gap is certain, and not only suspected after a timeout.
+    is_gap_certain: bool,
 }
 
 impl Outbound {
@@ -105,6 +107,7 @@ impl Outbound {
             progress_at: now,
             tries: 0,
             resend_range: None,
+            is_gap_certain: false,
         }
     }
 
@@ -339,7 +342,14 @@ impl Outbound {
 
         let repeated = self.oldest(most);
         self.resend_range = repeated.last().map(|(number, _)| (*number, self.next_number));
+        self.is_gap_certain = false;
         repeated
+    }
+
+    /// Records that the link has lost the batches that are being resent. Until the gap is closed, the peer drops most
+    /// new batches too, so the retransmission includes those.
+    pub(crate) fn confirm_gap(&mut self) {
+        self.is_gap_certain = self.resend_range.is_some();
     }
 
     /// Whether the stream only waits for the acknowledgement of batches that it has sent directly.
@@ -377,7 +387,9 @@ impl Outbound {
             .count();
 
         let batches = self.oldest(left);
+        let end = if self.is_gap_certain { self.next_number } else { end };
         self.resend_range = batches.last().map(|(number, _)| (*number, end));
+        self.is_gap_certain &= !batches.is_empty();
         batches
     }
 

@@ -194,6 +194,19 @@ fn acknowledged_retransmission_triggers_a_burst() {
 }
 
 #[test]
+fn the_repair_of_a_certain_gap_includes_the_batches_sent_meanwhile() {
+    let mut out = sent(30);
+    out.resend_oldest(at(500));
+    out.confirm_gap();
+    out.push(&Arc::default(), 10, 31, at(500));
+
+    for (acknowledged, resent) in [(3, 4..20), (19, 20..31), (30, 0..0)] {
+        out.ack(3, acknowledged, (0, 0), at(501));
+        assert_eq!(numbers(&out.continue_resend(acknowledged)), Vec::from_iter(resent));
+    }
+}
+
+#[test]
 fn slow_gossip_falls_back_to_direct_sends() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     for op in 1..=20 {
