@@ -142,7 +142,25 @@ impl FailureDetector {
         let Some(name) = self.names.get(&origin.node) else { return };
         if !self.has_left && name.id.boot == origin.boot && !name.id.has_left() {
             self.gossip_down_to(via, &origin.node, facts);
+        } else if !self.has_left && name.id.boot < origin.boot {
+            self.ask_relay_about(via, &origin.node, facts);
         }
+    }
+
+    /// Asks `via` for its members, because this node has missed the gossip about a later incarnation of `node`.
+    fn ask_relay_about(&mut self, via: &Member, node: &NodeId, facts: &mut Vec<Fact>) {
+        let Some(relay) = self.names.get(&via.node).map(|name| name.id.clone()) else { return };
+        let Some(name) = self.names.get_mut(node) else { return };
+        if name
+            .contested_at
+            .is_some_and(|last| self.now.since(last) < self.config.keepalive)
+        {
+            return;
+        }
+
+        name.contested_at = Some(self.now);
+        self.swim.announce(relay);
+        self.drain_outbox(facts);
     }
 
     /// Gossips to `via` that this node considers `node` down. This node may have no link to `node`, but `via` disputes

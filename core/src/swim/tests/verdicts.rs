@@ -180,6 +180,21 @@ fn down_notices_to_relays_are_rate_limited() {
 }
 
 #[test]
+fn a_relayed_message_of_a_later_incarnation_makes_the_node_ask_the_relay() {
+    let mut detector = linked_to_n002();
+    gossip_from_peer(&mut detector, id("n003", 5, 0), 0, State::Down);
+
+    let asks = [(1, 4), (1, 9), (500, 9), (501, 9)].map(|(now, boot)| {
+        let mut facts = Vec::new();
+        detector.relayed_from_down(at(now), &member(2, 5), &member(3, boot), &mut facts);
+        facts
+            .iter()
+            .any(|fact| matches!(fact, Fact::Send { to, .. } if *to == member(2, 5)))
+    });
+    assert_eq!(asks, [false, true, false, true]);
+}
+
+#[test]
 fn gossip_reviving_past_incarnations_is_denied() {
     let cases = [(1, 2, 1, true), (1, 2, 0, true), (1, 1, 9, true), (1, 2, 2, false), (1, 3, 0, false)];
     for (ended, boot, generation, denied) in cases.into_iter().chain([(u32::MAX, 2, 1, false)]) {
