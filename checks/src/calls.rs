@@ -16,6 +16,7 @@ pub(crate) struct Calls {
 struct Message {
     /// The start that the sender's node listed, if that start had succeeded.
     target_start: Option<u64>,
+    span: u64,
     is_handled: bool,
     is_refused: bool,
 }
@@ -31,10 +32,10 @@ impl Calls {
         start.is_some_and(|start| starts.is_certainly_declared(start))
     }
 
-    pub(crate) fn sent(&mut self, node: &NodeId, operation: u64, starts: &Starts) {
+    pub(crate) fn sent(&mut self, node: &NodeId, operation: u64, span: u64, starts: &Starts) {
         let to = starts.listed_on(node).filter(|start| starts.is_certainly_declared(*start));
         self.messages
-            .insert(operation, Message { target_start: to, ..Message::default() });
+            .insert(operation, Message { target_start: to, span, ..Message::default() });
     }
 
     pub(crate) fn handled(&mut self, instance: &Pid, operation: u64, verdict: &mut Verdict) {
@@ -63,7 +64,7 @@ impl Calls {
         let text = || format!("call {operation} is refused, and was handled");
         verdict.check(Check::Calls, may_be_handled || !message.is_handled, text);
         if message.target_start.is_some_and(|start| starts.is_certainly_declared(start)) {
-            verdict.check(Check::Served, false, || format!("call {operation} fails"));
+            verdict.check_message(Check::Served, message.span, false, || format!("call {operation} fails"));
         }
     }
 
@@ -77,7 +78,8 @@ impl Calls {
     pub(crate) fn check_at_rest(&self, starts: &Starts, verdict: &mut Verdict) {
         for (operation, message) in &self.messages {
             if message.target_start.is_some_and(|start| starts.is_certainly_declared(start)) {
-                verdict.check(Check::Served, message.is_handled, || format!("message {operation} is never handled"));
+                let text = || format!("message {operation} is never handled");
+                verdict.check_message(Check::Served, message.span, message.is_handled, text);
             }
         }
     }

@@ -56,7 +56,7 @@ pub enum Check {
     /// every watched end is reported. No premise; beside `SERVED`, only a leaver may report a running child as `Lost`.
     Monitors,
     /// Each accepted cast is handled or counted as dropped, unless a crash or a broken link can have taken the cast.
-    /// Premise: a healthy network.
+    /// Premise: a healthy network, or a history that shows when links may break.
     Counted,
     /// A cast that has reached a started child's mailbox is handled, and no message that a move or a start has delayed
     /// finds the mailbox full. Premise: only planned acts, and drivers that report room.
@@ -80,6 +80,9 @@ impl Check {
 
     /// The checks without a premise.
     pub const ALWAYS: &'static [Check] = Self::ALL.split_at(9).0;
+
+    /// The checks that judge each message by itself.
+    pub(crate) const OF_MESSAGES: [Check; 4] = [Check::Served, Check::Counted, Check::Mailbox, Check::Ordered];
 
     /// The check's name in reports and in the manual.
     #[must_use]
@@ -137,6 +140,9 @@ pub(crate) struct Verdict {
     /// The checks that are on.
     pub(crate) enabled: Vec<Check>,
     pub(crate) judged: BTreeMap<Check, u64>,
+    /// The number of the present span of the history, and the first span that a check of messages judges.
+    pub(crate) span: u64,
+    first_spans: BTreeMap<Check, u64>,
     failure: Option<(Check, String)>,
 }
 
@@ -146,6 +152,29 @@ impl Verdict {
             *self.judged.entry(check).or_default() += 1;
             if !holds {
                 self.failure.get_or_insert_with(|| (check, text()));
+            }
+        }
+    }
+
+    /// Whether a check of messages was on in `span`, if the check is on now.
+    pub(crate) fn judges(&self, check: Check, span: u64) -> bool {
+        self.first_spans.get(&check).is_none_or(|first| *first <= span)
+    }
+
+    /// Like [`Self::check`], for a message that was sent in `span`.
+    pub(crate) fn check_message(&mut self, check: Check, span: u64, holds: bool, text: impl FnOnce() -> String) {
+        if self.judges(check, span) {
+            self.check(check, holds, text);
+        }
+    }
+
+    /// Begins a span, and turns these checks on for the messages that are sent from now on.
+    pub(crate) fn begin_span(&mut self, checks: impl Iterator<Item = Check>) {
+        self.span += 1;
+        for check in checks {
+            if !self.enabled.contains(&check) {
+                self.enabled.push(check);
+                self.first_spans.insert(check, self.span);
             }
         }
     }

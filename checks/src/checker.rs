@@ -60,7 +60,7 @@ impl Child {
                     instances.stopped(start, verdict);
                 }
             }
-            Event::Send { node, operation } => calls.sent(node, operation, starts),
+            Event::Send { node, operation } => calls.sent(node, operation, verdict.span, starts),
             Event::Replied { operation, to } => calls.replied(operation, to, verdict),
             Event::Failed { operation, may_have_been_handled } => {
                 calls.failed(operation, may_have_been_handled, starts, verdict);
@@ -132,9 +132,17 @@ impl Checker {
         }
     }
 
-    /// Turns all other checks off for good. A script calls this before it breaks their premises.
+    /// Turns all other checks off. A script calls this before it breaks their premises.
     pub fn keep_only(&mut self, checks: &[Check]) {
         self.verdict.enabled.retain(|check| checks.contains(check));
+    }
+
+    /// The cluster has recovered from all faults, and keeps the premises of `checks` again. Those among them that judge
+    /// messages are on for each message that is sent from now on, until [`Checker::keep_only`] turns them off.
+    pub fn begin_calm_span(&mut self, checks: &[Check]) {
+        let of_messages = Check::OF_MESSAGES.into_iter().filter(|check| checks.contains(check));
+        self.verdict.begin_span(of_messages);
+        self.may_lose_frames = false;
     }
 
     /// Adds an event of `child` to the history.
@@ -206,7 +214,9 @@ impl Checker {
                 child.changes.check_at_rest(start, metadata, &mut self.verdict);
             }
 
-            child.mail.check_at_rest(&child.calls, &child.starts, &mut self.verdict);
+            if !part.has_waiting_messages(id) {
+                child.mail.check_at_rest(&child.calls, &child.starts, &mut self.verdict);
+            }
             child.calls.check_at_rest(&child.starts, &mut self.verdict);
             child
                 .monitors

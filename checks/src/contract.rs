@@ -96,6 +96,10 @@ pub struct Premises {
     pub moves_are_whole: bool,
     /// Children work their mailboxes off, and the test records all counts of dropped messages and all broken links.
     pub accounts_for_casts: bool,
+    /// Under any fault, the test calls [`link_broke`](crate::Checker::link_broke) before a frame can be lost, and
+    /// names the children whose messages still wait.
+    #[doc(hidden)]
+    pub shows_all_risks: bool,
     /// The drivers report the room in their mailboxes, or the mailboxes have no limit.
     pub reports_room: bool,
 }
@@ -125,7 +129,7 @@ impl Premises {
             Check::Tokens => self.has_quorum && !self.has_active_replicas,
             Check::Moved => moves_finish && self.all_hand_over,
             Check::Served => moves_finish && self.faults == Faults::Planned && !self.may_fail_messages,
-            Check::Counted => is_healthy && self.moves_are_whole && self.accounts_for_casts,
+            Check::Counted => (is_healthy || self.shows_all_risks) && self.moves_are_whole && self.accounts_for_casts,
             Check::Mailbox => mail_follows && self.accounts_for_casts && self.reports_room,
             Check::Ordered => mail_follows && self.all_hand_over,
             Check::Whole => self.moves_are_whole,

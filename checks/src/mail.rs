@@ -27,6 +27,7 @@ pub(crate) struct Mail {
 #[derive(Debug, Default)]
 struct Message {
     sent_at: u64,
+    span: u64,
     awaited_on: Option<NodeId>,
     accepted_at: Option<u64>,
     is_delivered: bool,
@@ -47,7 +48,12 @@ impl Mail {
         let now = self.now;
         match event {
             Event::Send { operation, .. } => {
-                *self.message(operation) = Message { sent_at: now, is_at_risk: may_lose_frames, ..Message::default() };
+                *self.message(operation) = Message {
+                    sent_at: now,
+                    span: verdict.span,
+                    is_at_risk: may_lose_frames,
+                    ..Message::default()
+                };
             }
             Event::Awaited { node, operation } => self.message(operation).awaited_on = Some(node.clone()),
             Event::Accepted { operation } => self.message(operation).accepted_at = Some(now),
@@ -60,7 +66,8 @@ impl Mail {
                 let since = self.serving_since.get(instance).copied().unwrap_or(now);
                 let message = self.message(operation);
                 let text = || format!("message {operation} has waited for {instance}, and overflows its mailbox");
-                verdict.check(Check::Mailbox, !message.is_delivered && message.sent_at > since, text);
+                let is_fresh = !message.is_delivered && message.sent_at > since;
+                verdict.check_message(Check::Mailbox, message.span, is_fresh, text);
             }
             Event::Dropped { count } => self.dropped = self.dropped.saturating_add(count),
             Event::Serves { instance, .. } => _ = self.serving_since.entry(instance.clone()).or_insert(now),
@@ -86,14 +93,15 @@ impl Mail {
     }
 
     fn handled(&mut self, instance: &Pid, operation: u64, verdict: &mut Verdict) {
-        let Some(Message { sent_at, awaited_on: Some(node), accepted_at, .. }) = self.messages.get(&operation) else {
+        let Some(Message { sent_at, span, awaited_on: Some(node), accepted_at, .. }) = self.messages.get(&operation)
+        else {
             return;
         };
         let newest = self.newest_handled.entry(node.clone()).or_default();
         if let Some(confirmed_at) = *accepted_at {
             let (newest_sent_at, later) = *newest;
             let text = || format!("{instance} handles the confirmed cast {operation} after the later {later}");
-            verdict.check(Check::Ordered, newest_sent_at < confirmed_at, text);
+            verdict.check_message(Check::Ordered, *span, newest_sent_at < confirmed_at, text);
         }
         *newest = (*newest).max((*sent_at, operation));
     }
@@ -124,10 +132,13 @@ impl Mail {
             let is_handled = calls.was_handled(operation);
             if cast.is_delivered && calls.has_taker(operation, starts) {
                 let text = || format!("cast {operation} has reached a mailbox, and is never handled");
-                verdict.check(Check::Mailbox, is_handled, text);
+                verdict.check_message(Check::Mailbox, cast.span, is_handled, text);
             }
-            unhandled += u64::from(!is_handled);
+            if !verdict.judges(Check::Counted, cast.span) {
+                continue;
+            }
 
+            unhandled += u64::from(!is_handled);
             let text = || format!("{unhandled} casts up to {operation} are never handled, and {dropped} are counted");
             verdict.check(Check::Counted, unhandled <= dropped, text);
         }

@@ -49,9 +49,9 @@ impl Fate {
     }
 }
 
-/// Whether the script keeps to planned acts, which is the premise of `SERVED`.
+/// Whether the script has kept to planned acts from its beginning, which is the premise of `SERVED`.
 fn is_planned(verdict: &Verdict) -> bool {
-    verdict.enabled.contains(&Check::Served)
+    verdict.enabled.contains(&Check::Served) && verdict.judges(Check::Served, 0)
 }
 
 impl Monitors {

@@ -25,6 +25,7 @@ pub(crate) struct Child {
     metadata: BTreeMap<NodeId, Metadata>,
     copies: Option<RangeInclusive<usize>>,
     may_await_state: bool,
+    has_waiting_messages: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -90,6 +91,16 @@ impl Part {
     /// The metadata of a child on the first node.
     pub(crate) fn metadata(&self, child: &ChildId) -> Option<&Metadata> {
         self.children.get(child)?.metadata.get(self.nodes.first()?)
+    }
+
+    /// Reports that a node, also outside the part, still keeps messages for `child`. Those are not lost yet.
+    #[doc(hidden)]
+    pub fn keeps_messages_for(&mut self, child: &ChildId) {
+        self.children.entry(child.clone()).or_default().has_waiting_messages = true;
+    }
+
+    pub(crate) fn has_waiting_messages(&self, child: &ChildId) -> bool {
+        self.children.get(child).is_some_and(|child| child.has_waiting_messages)
     }
 
     /// Sets how many instances `child` must have if it is declared. The default is one.

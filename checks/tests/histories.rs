@@ -205,6 +205,14 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
                 "dropped" => Event::Dropped { count: number(1) },
                 "packed" => Event::Packed { snapshot: number(1), belongings: &timers(&line[2..]) },
                 "unpacked" => Event::Unpacked { snapshot: number(1), belongings: &timers(&line[2..]) },
+                "struck" => {
+                    checker.keep_only(&[]);
+                    return true;
+                }
+                "calm" => {
+                    checker.begin_calm_span(Check::ALL);
+                    return true;
+                }
                 "broke" => {
                     checker.link_broke();
                     return true;
@@ -319,4 +327,13 @@ fn a_resumed_instance_needs_a_later_token() {
     let resumes =
         |token| holds(&mut Checker::new([Check::Single, Check::Tokens]), &format!("{history}; serves a1 {token}"));
     assert_eq!([resumes(3), resumes(1)], [true, false]);
+}
+
+#[test]
+fn a_calm_span_judges_only_its_own_messages() {
+    let history = "struck; send a 7; accepted 7; delivered 7; calm; send a 8; accepted 8; delivered 8";
+    for (end, is_good) in [("handled a1 8", true), ("handled a1 7", false)] {
+        let mut checker = Checker::new(Check::ALL.iter().copied());
+        assert_eq!(holds(&mut checker, &format!("{STARTED}; {history}; {end}; rest 1 a1")), is_good, "{end}");
+    }
 }
