@@ -15,8 +15,15 @@ const MAX_LOST_OFFERS: u32 = 2;
 /// A node that reaches a member through a relay must send its states that way too. Its report of the loss is no excuse.
 #[derive(Debug, Default)]
 pub(super) struct Offers {
-    /// For each member that a host reaches through a relay, how many offers of each child in a row have taken none.
-    lost: BTreeMap<(HostId, Member), BTreeMap<ChildId, u32>>,
+    /// For each member that a host reaches through a relay, the offers of each child in a row that have taken none.
+    lost: BTreeMap<(HostId, Member), BTreeMap<ChildId, LostOffers>>,
+}
+
+#[derive(Debug, Default)]
+struct LostOffers {
+    count: u32,
+    /// Whether no other message has taken a relay since the last offer. The host may then have no route at all.
+    may_lack_route: bool,
 }
 
 impl Offers {
@@ -39,6 +46,9 @@ impl Offers {
                 if let Some(id) = offered_child(body) {
                     lost.remove(id);
                 }
+                for offers in lost.values_mut() {
+                    offers.may_lack_route = false;
+                }
             }
             Seen::Effect {
                 host,
@@ -46,10 +56,11 @@ impl Offers {
             } => {
                 let Some(id) = offered_child(body) else { return };
                 let Some(lost) = self.lost.get_mut(&(host, to.clone())) else { return };
-                let count = lost.entry(id.clone()).or_default();
-                *count += 1;
+                let offers = lost.entry(id.clone()).or_default();
+                offers.count += u32::from(!offers.may_lack_route);
+                offers.may_lack_route = true;
 
-                verdict.check(*count <= MAX_LOST_OFFERS, host, id, || {
+                verdict.check(offers.count <= MAX_LOST_OFFERS, host, id, || {
                     format!("its state is offered to {} again and again, but never through a relay", to.node)
                 });
             }
