@@ -22,7 +22,7 @@ pub(super) struct Checks {
 
 #[derive(Clone, Debug, Default)]
 struct Orders {
-    /// The shared settings with which the node opened its hub.
+    /// The settings with which the node opened its hub. An order may make a further one shared.
     configured: Vec<Field>,
     /// The values that replace configured ones, by the node's last hello.
     ordered: Vec<Field>,
@@ -72,12 +72,16 @@ impl Checks {
                     .rfind(|(saved, _)| *saved == **state)
                     .map(|(_, it)| it.clone());
             }
-            Event::Input(Input::Request { request: Request::OpenHub(config, _), .. }) => {
-                *configured = config.shared_fields()
-            }
+            Event::Input(Input::Request { request: Request::OpenHub(config, _), .. }) => *configured = config.fields(),
             Event::Other(Seen::Configured { config, .. }) => {
-                let Some(before) = own.inherited.take().filter(|it| it.configured == *configured) else { return };
-                let lost = before.ordered.iter().find(|it| !config.shared_fields().contains(it));
+                // Only the shared settings must be as before, and those are the ones under the orders.
+                let shared = config.shared_fields();
+                let is_shared = |field: &&Field| shared.iter().any(|(name, _)| *name == field.0);
+                let is_as_before =
+                    |it: &Orders| it.configured.iter().filter(is_shared).eq(configured.iter().filter(is_shared));
+                let Some(before) = own.inherited.take().filter(is_as_before) else { return };
+
+                let lost = before.ordered.iter().find(|it| !shared.contains(it));
                 at.check("OBEYED", lost.is_none(), || format!("the node restarts without the ordered {lost:?}"));
             }
             _ => {}
