@@ -24,6 +24,8 @@ struct Presence {
     /// Whether any node has answered a comparison of this node, and whether this step handles such an answer.
     has_compared: bool,
     is_comparing: bool,
+    /// Whether the node has ever listed a child.
+    has_children: bool,
     /// The peer whose stream the node has acknowledged last, and when.
     last_acknowledged_peer: Option<(Member, u64)>,
 }
@@ -63,9 +65,13 @@ impl Checks {
                 own.has_compared = true;
                 own.is_comparing = true;
             }
+            Event::Other(Seen::Row { lookup: Some(_), .. }) => own.has_children = true,
             Event::Other(&Seen::View { phase, .. }) => {
                 let before = own.phase.replace(phase);
-                if (before, phase) == (Some(Phase::Ready), Phase::Leaving) && own.leave_deadline.is_some() {
+                if (before, phase) == (Some(Phase::Ready), Phase::Leaving)
+                    && own.leave_deadline.is_some()
+                    && own.has_children
+                {
                     self.check_last_leaver(at);
                 }
             }
@@ -90,7 +96,7 @@ impl Checks {
         }
     }
 
-    /// LEAVE: the only ready node does not begin to leave while a joiner has yet to compare.
+    /// LEAVE: the only ready node does not begin to leave while a joiner has yet to fetch its children.
     fn check_last_leaver(&self, at: &CheckContext<'_>) {
         let Some((member, since)) = &self.nodes[at.node.id].last_acknowledged_peer else { return };
         let joins = at.truth.host_of(member).is_some_and(|host| at.truth.is_down_or_joining(host));
