@@ -69,11 +69,13 @@ impl Checks {
             }
             Event::Effect(Effect::Reply { id, reply }) => own.replied(at, *id, reply),
             // GOODBYE: a leave ends in time only once all members have received a goodbye after the last instance
-            // ended.
+            // ended. A rumor does not count, since it overtakes the messages on the link.
             Event::StepEnded if own.has_left && !own.has_closed && !at.truth.hosts[at.node.host].locked => {
                 let all_know = at
                     .node
                     .stable_peers(at.record)
+                    // The step that closes the hub may just have learned of a member's end.
+                    .filter(|(member, _)| at.truth.host_of(member).is_some())
                     .all(|(_, other)| own.goodbye_receivers.contains(&other.id));
                 at.check("GOODBYE", all_know, || {
                     format!("it leaves before all of {:?} have its goodbye", at.node.view)
@@ -91,7 +93,7 @@ impl Checks {
         };
         author
             .goodbye_receivers
-            .extend((batch.phase == Some(Phase::Leaving)).then_some(at.node.id));
+            .extend((batch.phase == Some(Phase::Leaving) && origin.is_none()).then_some(at.node.id));
 
         for OpenRequest { is_stop, received } in author.open.values_mut() {
             let mut note =
