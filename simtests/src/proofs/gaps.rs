@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use process_hub_core::driver::Effect;
 use process_hub_core::id::{ChildId, Member};
 use process_hub_core::internals::HubMessage;
-use process_hub_core::spec::ChildSpec;
+use process_hub_core::spec::{ChildSpec, Role};
 
 use super::{CheckContext, Event};
 use crate::oracles::ledger::version;
@@ -28,6 +29,8 @@ struct NodeState {
     gaps: BTreeMap<Member, Gap>,
     /// The members of the last confirmed view, and the tick of that confirmation.
     confirmed_view: (Vec<Member>, u64),
+    /// The role of each instance.
+    roles: BTreeMap<u64, Role>,
 }
 
 /// The newest stream from one member.
@@ -58,6 +61,10 @@ impl Checks {
     pub(super) fn see(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let own = at.node_entry(&mut self.nodes);
         let tick = at.record.tick;
+        if let Event::Effect(Effect::Start { pid, role, .. }) = event {
+            own.note_role(pid.sequence, *role);
+        }
+
         match event {
             Event::Received(from, &HubMessage::Batch { epoch, number: 0, .. }) => {
                 let gap = own.gaps.entry(from.clone()).or_default();
@@ -94,6 +101,12 @@ impl Checks {
                     None => removed.extend(listed.remove(id).map(|start| (start, tick))),
                 }
             }
+            Event::Effect(&Effect::SetRole { ref id, sequence, role, .. }) => {
+                // An active copy gets this effect too, with a new token.
+                if own.note_role(sequence, role) == Role::Passive && role == Role::Active {
+                    own.check_promotion(at, id);
+                }
+            }
             _ => {
                 if let Some(spec) = at.starting_child(event) {
                     own.check_start(at, spec, &self.registries);
@@ -104,6 +117,11 @@ impl Checks {
 }
 
 impl NodeState {
+    /// Returns the instance's former role.
+    fn note_role(&mut self, sequence: u64, role: Role) -> Role {
+        self.roles.insert(sequence, role).unwrap_or(role)
+    }
+
     /// With leases, the comparison with a member that the node has just met must begin after all marks.
     fn confirmed(&mut self, at: &CheckContext<'_>) {
         let node = at.node;
@@ -117,6 +135,15 @@ impl NodeState {
             if node.view.contains(member) && !before.contains(member) && gap.since > then {
                 gap.since = gap.since.max(marked);
             }
+        }
+    }
+
+    /// GAP: a stale node obeys no grant to promote its copy either.
+    fn check_promotion(&mut self, at: &CheckContext<'_>, id: &ChildId) {
+        for (member, _) in at.node.stable_peers(at.record) {
+            let Some(gap) = self.gaps.get_mut(member) else { continue };
+            let has_compared = gap.answered > gap.since;
+            gap.check(at, "GAP", has_compared, || format!("the node promotes {id} before comparing with {member}"));
         }
     }
 

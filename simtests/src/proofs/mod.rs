@@ -4,11 +4,13 @@
 
 mod calls;
 mod conflicts;
+mod continuity;
 mod declared;
 mod gaps;
 mod grants;
 mod handover;
 mod joiners;
+mod lapses;
 mod locked;
 mod members;
 mod orders;
@@ -37,12 +39,13 @@ use crate::oracles::seen::{Seen, Violation};
 use crate::oracles::truth::{Instance, Truth};
 
 /// The names of the checks.
-pub const STEPS: [&str; 56] = [
+pub const STEPS: [&str; 59] = [
     "ACK",
     "BALLOT",
     "CLAIMS",
     "CLOSE",
     "COMMIT",
+    "CONTINUITY",
     "COPIES",
     "CROSSED",
     "DEFER",
@@ -59,6 +62,7 @@ pub const STEPS: [&str; 56] = [
     "GROW",
     "HOME",
     "JOIN",
+    "LAPSE",
     "LEASE",
     "LEAVE",
     "LEAVERS",
@@ -90,6 +94,7 @@ pub const STEPS: [&str; 56] = [
     "TICKET",
     "TOKEN",
     "UNFIT",
+    "UNSEEN",
     "VOTE",
     "WINNER",
     "WISH",
@@ -244,7 +249,9 @@ pub(crate) struct Proofs {
     placement: placement::Checks,
     calls: calls::Checks,
     conflicts: conflicts::Checks,
+    continuity: continuity::Checks,
     gaps: gaps::Checks,
+    lapses: lapses::Checks,
     grants: grants::Checks,
     joiners: joiners::Checks,
     members: members::Checks,
@@ -273,6 +280,8 @@ impl Proofs {
         self.joiners.see(at, event);
         self.members.see(at, event);
         self.grants.see(at, event);
+        self.lapses.see(at, event);
+        self.continuity.see(at, event);
 
         self.unfit.see(at, event);
         self.requests.see(at, event);

@@ -7,6 +7,7 @@ use process_hub_core::driver::Effect;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Known, Mark, Standing};
+use process_hub_core::spec::Role;
 
 use super::record::{LeaseAnswer, LeaseRule, MIN_PROTOCOL, Process};
 use super::{CheckContext, Event};
@@ -115,6 +116,11 @@ impl Checks {
             }
             Event::Effect(Effect::Start { pid, .. }) if node.is_guarded() && !node.has_switched => {
                 at.check("LEASE", at.truth.now <= own.lease_until, || format!("it starts {pid} without a lease"));
+            }
+            Event::Effect(
+                Effect::Serve { id, .. } | Effect::SetRole { id, role: Role::Active, .. } | Effect::Deliver { id, .. },
+            ) if node.is_guarded() && !node.has_switched => {
+                at.check("LEASE", at.truth.now <= own.lease_until, || format!("it lets {id} work without a lease"));
             }
             _ => {}
         }

@@ -204,3 +204,46 @@ fn empty_joiner_does_not_wait_for_its_deadline() {
         assert_eq!(trace.has_fired("EMPTY"), fires);
     }
 }
+
+#[test]
+fn a_grant_lapses_with_its_withdrawal_and_with_its_epoch() {
+    for (is_withdrawn, epoch, fires) in [(false, 1, false), (true, 1, true), (false, 2, true)] {
+        let mut trace = marked();
+        trace.receive(0, 1, grant(1, 0, Some(Act::Run)));
+        trace.receive(0, 1, grant(2, 0, (!is_withdrawn).then_some(Act::Run)));
+        trace.send(0, 1, ack(2));
+        trace.send(0, 1, numbered(1, mark(epoch)));
+
+        trace.start(0);
+        assert_eq!(trace.has_fired("LAPSE"), fires);
+    }
+}
+
+#[test]
+fn continuity_ends_when_a_member_comes_that_has_acted() {
+    for (has_acted, has_marked, fires) in [(false, false, false), (true, false, true), (true, true, false)] {
+        let mut trace = marked();
+        trace.view(0, &[0, 1]);
+        if has_acted {
+            trace.start(2);
+        }
+
+        trace.view(0, &[0, 1, 2]);
+        trace.receive(0, 2, numbered(0, mark(1 + u64::from(has_marked))));
+        trace.start(0);
+        assert_eq!(trace.has_fired("CONTINUITY"), fires);
+    }
+}
+
+#[test]
+fn a_home_starts_no_copy_while_a_grant_of_an_earlier_view_may_be_obeyed() {
+    for (has_marked, fires) in [(false, true), (true, false)] {
+        let mut trace = marked();
+        trace.send(0, 1, grant(1, 1, Some(Act::Run)));
+        trace.view(0, &[0, 1]);
+        trace.receive(0, 1, numbered(0, mark(1 + u64::from(has_marked))));
+
+        trace.start(0);
+        assert_eq!(trace.has_fired("UNSEEN"), fires);
+    }
+}
