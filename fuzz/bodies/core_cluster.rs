@@ -161,6 +161,7 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
         // `long_quiet` keeps simulating after convergence, to check that nothing more happens. That makes the run many
         // times slower, so it is rare.
         long_quiet: seed % 19 == 18,
+        calm_span: false,
         brief: seed % 19 != 18,
         drill: None,
         contract: None,
@@ -327,7 +328,7 @@ impl<'d, 'a> Acts<'d, 'a> {
             3 => Act::ResetSize { host, size: self.nodes as u32 },
             4 => Act::BackUp { host },
             5 => Act::RestoreBackup { host },
-            6 => Act::TryLeave { host, deadline: timeout },
+            6 => Act::TryLeave { host, deadline: timeout, hub_only: false, guards: false },
             7 => Act::Labels { host, labels: other },
             8 if self.is_plain => {
                 let value = self.draw.one(&["pubsub", "gossip"]).to_owned();

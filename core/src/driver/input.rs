@@ -20,7 +20,8 @@ use crate::wire::bounded;
 /// An event that the driver (the event loop that does the node's I/O) passes to the node.
 // Flight records (saved logs of inputs) hold these types, so new variants go at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
+// Exhaustive for the simulator, so that a new variant does not compile until the simulator knows that variant.
+#[cfg_attr(not(feature = "internals"), non_exhaustive)]
 pub enum Input {
     /// The deadline from [`crate::Node::next_timeout`] has passed. Early or extra ticks are harmless.
     Tick,
@@ -360,7 +361,7 @@ pub enum DialFailure {
 
 /// An event of a child's instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)] // As for `Input`.
 pub enum ChildEvent {
     /// The instance has started. It now handles messages, or waits as a standby to take over from another instance.
     Started,

@@ -24,7 +24,7 @@ use crate::wire::bounded;
 
 /// A request to a node. Exactly one [`Reply`] answers it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[non_exhaustive]
+#[cfg_attr(not(feature = "internals"), non_exhaustive)] // As for `Input`.
 pub enum Request {
     /// Open a hub on this node. [`Request::open_hub`] uses the default options.
     OpenHub(Box<HubConfig>, HubOptions),

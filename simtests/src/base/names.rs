@@ -61,3 +61,8 @@ pub(crate) fn counter_kind() -> Kind {
         Err(error) => unreachable!("a short name: {error}"),
     }
 }
+
+/// The number in a [`child_id`].
+pub(crate) fn child_number(id: &ChildId) -> Option<usize> {
+    id.as_str().strip_prefix('c')?.parse().ok()
+}

@@ -1,6 +1,6 @@
 //! Tells the checks from outside (`process-hub-checks`) of the requests, replies, lookups and children of a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_checks::{Check, Checker, Event, Outcome};
 use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
@@ -20,6 +20,8 @@ use crate::base::HostId;
 pub(crate) struct History {
     pub(crate) checker: Checker,
     open: BTreeMap<(HostId, RequestId), OpenRequest>,
+    /// The children to which callers have sent messages.
+    receivers: BTreeSet<ChildId>,
     /// The host whose node has just left in order.
     just_left: Option<HostId>,
     /// The last instance of each child whose spec a host's handlers were asked to alter.
@@ -57,11 +59,16 @@ impl History {
         Self {
             checker: Checker::new(checks),
             open: BTreeMap::new(),
+            receivers: BTreeSet::new(),
             just_left: None,
             altered: BTreeMap::new(),
             just_lost: None,
             violations: Vec::new(),
         }
+    }
+
+    pub(crate) fn receivers(&self) -> impl Iterator<Item = &ChildId> {
+        self.receivers.iter()
     }
 
     fn record(&mut self, host: HostId, child: &ChildId, event: Event<'_>) {
@@ -150,6 +157,7 @@ impl History {
             | Request::Cast { to, payload, .. }
             | Request::Send { to, payload, .. } => {
                 let operation = operation_of(payload);
+                self.receivers.insert(to.id().clone());
                 self.record(host, to.id(), Event::Send { node, operation });
 
                 let is_awaited = match request {

@@ -88,6 +88,7 @@ impl Plan {
             calm: point.has(Calm),
             faults_until: point.get(Seconds).max(1) * SECOND,
             long_quiet: point.has(LongRest),
+            calm_span: point.has(CalmSpan),
             brief: !point.has(LongRest),
             drill: options.drill.or_else(|| super::drill::draw(&point, &hub, &bounds, &mut random)),
             // Without a signature, the quorum's checks stay on until an act breaks their conditions.

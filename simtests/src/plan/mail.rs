@@ -3,6 +3,7 @@
 use process_hub_core::config::limits;
 
 use super::space::{Feature, Point};
+use crate::base::names::child_number;
 use crate::base::random::{Purpose, Random};
 use crate::base::{MILLISECOND, percent};
 use crate::world::World;
@@ -31,6 +32,9 @@ pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
     MailSetup {
         reports_room,
         has_belongings,
+        reports_work: reports_room && point.has(Feature::ReportsWork),
+        has_traces: point.has(Feature::Traces),
+        has_parts: point.has(Feature::Parts),
         burst: burst * point.get(Feature::Bursts),
         handling,
         defect: None,
@@ -40,6 +44,17 @@ pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
 /// The bursts that precede `next`, which is the run's `nth` decision. A sender beside a child that is about to move
 /// fills the mailbox at once. Up to three other senders wait for room, and go on throughout the move.
 pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Option<Vec<Decision>> {
+    let most = world.mail.setup.burst;
+    let has_budget = most > 0 && sent_messages(world) < MESSAGE_BUDGET;
+    bursts(next, nth, world, Some(most).filter(|_| has_budget && world.admits_act(&next.act))?)
+}
+
+fn sent_messages(world: &World) -> u64 {
+    world.counts.get("burst_message").copied().unwrap_or(0)
+}
+
+/// Like [`bursts_before`], in any run, and with up to `most` casts at once.
+pub(crate) fn bursts(next: &Decision, nth: usize, world: &World, most: u64) -> Option<Vec<Decision>> {
     let (leaver, moved) = match next.act {
         Act::Migrate { child, .. } => (None, Some(child)),
         Act::Leave { host, .. } | Act::TryLeave { host, .. } | Act::Drain { host, .. } => (Some(host), None),
@@ -47,17 +62,12 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
         _ => return None,
     };
 
-    let most = world.mail.setup.burst;
-    let sent = world.counts.get("burst_message").copied().unwrap_or(0);
-    if most == 0 || sent >= MESSAGE_BUDGET || !world.admits_act(&next.act) {
-        return None;
-    }
-
+    let sent = sent_messages(world);
     let mut hosts = world.running_hosts();
     let mut movers = Vec::new();
     for &host in &hosts {
         let idle = world.hosts[host].children.idle();
-        let children = idle.filter_map(|id| id.as_str().strip_prefix('c')?.parse::<usize>().ok());
+        let children = idle.filter_map(child_number);
         movers.extend(
             children
                 .filter(|it| leaver == Some(host) || moved == Some(*it))
@@ -71,8 +81,9 @@ pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Optio
 
     // Bytes take time to simulate, so only a run's first burst may exceed a parcel, or even a link's queue.
     let volume: u64 = match random.below(40) {
-        0 if sent == 0 => 10 << 20,
-        1..8 if sent == 0 => 1 << 20,
+        _ if sent > 0 || world.healed => 0,
+        0 => 10 << 20,
+        1..8 => 1 << 20,
         _ => 0,
     };
     let first = (1 << 48) + ((nth as u64) << 16);

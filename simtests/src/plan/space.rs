@@ -106,6 +106,7 @@ space! {
         Endless         0%     1 to 1     Remembered "The run ends with its faults, so only safety is checked."
         Insider         0%     1 to 1     Any        "One member forges messages."
         LongRest        3%     1 to 1     Planned    "The converged cluster must stay idle for a long time."
+        CalmSpan      100%     1 to 1     Planned    "A busy child moves once the cluster has converged."
         Drilled        70%     1 to 1     Remembered "The run ends with a drill."
     }
     Condition {
@@ -133,6 +134,9 @@ space! {
         Mailbox        50%     2 to 64    Planned    "The capacity of a mailbox."
         Bursts         50%     1 to 1     Planned    "Casts fill a mailbox just before its child moves."
         ReportsRoom    85%     1 to 1     Planned    "Drivers report the room in their mailboxes."
+        ReportsWork    80%     1 to 1     Planned    "Such drivers also report slow snapshots, and the work that a leave cuts off."
+        Traces         20%     1 to 1     Planned    "Messages carry traces."
+        Parts          20%     1 to 1     Planned    "Large messages arrive in parts."
         Belongings     70%     1 to 1     Planned    "States travel with belongings."
         Watched        35%    30 to 500   Remembered "The rate of instances that callers watch."
     }
@@ -195,7 +199,7 @@ space! {
         Idles          40%     4 to 200   Remembered "An instance becomes idle."
         StopHangs      60%    32 to 900   Remembered "An instance uses its whole stop timeout."
         CallFails      40%     4 to 100   Remembered "A child fails on a message."
-        Altered        40%     8 to 500   Remembered "Alter handlers change a spec. Some of them hang or return another child."
+        Altered        40%     8 to 500   Remembered "Alter handlers change a spec. Some return another child, and some handlers of starts and moves hang."
         HookAsks       30%     1 to 30    Remembered "A hook handler sends a request."
         ToldLate       40%     4 to 300   Remembered "The driver delays a child's events."
         StateBig       50%    16 to 200   Planned    "A state needs several chunks."

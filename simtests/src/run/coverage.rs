@@ -8,6 +8,7 @@ use crate::plan::presets::Profile;
 use crate::plan::space::{Feature, Group, ROWS, Row};
 use crate::plan::{Options, strategies};
 use crate::world::act::Act;
+use crate::world::inputs::VARIANTS;
 
 /// The events that every feature must meet, by the names of their counters.
 const EVENTS: [&str; 3] = ["healed_partition", "crash", "left"];
@@ -33,7 +34,8 @@ const COMMON_COUNTERS: &str = "\
     name_server_lost timed_cut timed_stall outage outage_ends_link_by_link trial_getters trial_lost_target \
     trial_operators trial_paused trial_relayed trial_restart_of_all trial_roll_out trial_shutdown move_announced \
     child_altered corruption_that_decodes reset_size restored saved second_hub other_wish setting_ordered \
-    setting_meets_cut settings_adopted settings_switched state_given state_merged state_taken trial_lost_leader";
+    setting_meets_cut settings_adopted settings_switched state_given state_merged state_taken trial_lost_leader \
+    trace_delivered move_handler_hangs";
 const RARE_COUNTERS: &str = "\
     leave_while_comparing leave_while_looking_up relayed_call_after_return child_defers_move state_write_stalled \
     backup_restored backup_with_state request_forget alter_handler_hangs call_fails child_altered_badly \
@@ -129,7 +131,7 @@ impl Summary {
         let is_whole = options.profile == Profile::Swarm && !is_narrowed;
         let mut names = match options.profile {
             _ if self.seeds < if is_whole { SEEDS_FOR_COMMON } else { SEEDS_FOR_COMMON / 3 } => return Vec::new(),
-            _ if is_whole => [oracles(), words(COMMON_COUNTERS)].concat(),
+            _ if is_whole => [oracles(), words(COMMON_COUNTERS), VARIANTS.to_vec()].concat(),
             Profile::Insider => [&ORACLES_DESPITE_INSIDER[..], &ORACLES_WITHOUT_IMPERSONATION, &["forged"]].concat(),
             _ if is_narrowed => words("CALLS LOCAL STARTED"),
             Profile::Planned => words("MOVED SERVED COUNTED MAILBOX ORDERED WHOLE left rolled_out"),

@@ -23,6 +23,7 @@ use crate::world::quirks::Dice;
 use crate::world::story::Story;
 use crate::world::{World, WorldConfig};
 
+mod calm_span;
 mod coverage;
 mod drills;
 pub(crate) mod golden;
@@ -356,14 +357,16 @@ impl Run {
             self.world.notify_oracles(&Seen::Finished);
         }
 
+        self.stage = Stage::Join;
+
         // The drills and trials have faults of their own.
         if self.setup.contract.is_some_and(|contract| contract.faults <= Faults::Crashes) {
-            return;
+            return self.calm_span(&survivors);
         }
 
-        self.stage = Stage::Join;
         self.align_wishes(&survivors);
         self.check_lasting_steering(&survivors);
+        self.calm_span(&survivors);
         if let Some(drill) = self.fitting_drill(&survivors) {
             return self.drill(drill, &survivors);
         }

@@ -48,6 +48,7 @@ impl Shrinker {
         self.change(|run| run.setup.disks_lag = false);
         self.change(|run| run.setup.mailbox = None);
         self.change(|run| run.setup.mail = Default::default());
+        self.change(|run| run.setup.calm_span = false);
         self.change(|run| run.setup.window = None);
 
         self.change(|run| run.setup.slice = None);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::driver::Request;
+use process_hub_core::driver::{Input, Request};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{ChildMapping, OnFailure, StartOptions, StopOptions, Target};
@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::heal::heal;
+use super::host::Arrival;
 use super::observe::MAX_EFFECT_DELAY;
 use crate::base::names::{child_id, counter_kind, node_name};
 use crate::base::{HostId, host_name};
@@ -174,11 +175,15 @@ pub enum Act {
         hub_only: bool,
     },
     /// A node leaves the cluster as soon as the quorum can do without it, as on SIGTERM. If that does not happen in
-    /// time, the node stays.
+    /// time, the node stays. If it `guards`, the node also stays for children that no other node would take.
     TryLeave {
         #[serde(with = "host_name")]
         host: HostId,
         deadline: u64,
+        #[serde(default)]
+        hub_only: bool,
+        #[serde(default)]
+        guards: bool,
     },
     /// A host's look-ups of names fail for a while.
     LoseNameServer {
@@ -490,6 +495,14 @@ impl Act {
             Act::RestoreBackup { host } => world.restore_backup(host),
             Act::Cancel { host, child } => world.cancel_get_or_start(host, &child_id(child)),
             Act::Burst { host, child, burst } => world.send_burst(host, child, burst),
+            Act::Drain { host, .. } | Act::Operate { host, what: Operation::Undrain } => {
+                // A drain may prepare a leave, so the driver opens the leave's account.
+                if world.mail.setup.reports_work {
+                    let is_open = matches!(self, Act::Drain { .. });
+                    world.arrive(host, Arrival::Input(Input::Account { hub: world.hub_id().clone(), is_open }));
+                }
+                self.send_request(world);
+            }
             _ => self.send_request(world),
         }
     }
@@ -527,9 +540,14 @@ impl Act {
                 (host, Request::LeaveHub { hub, deadline: span(deadline) })
             }
             Act::Leave { host, deadline, hub_only: false } => (host, Request::Leave { deadline: span(deadline) }),
-            Act::TryLeave { host, deadline } => {
-                (host, Request::TryLeave { hub: None, deadline: span(deadline), guards_last_copies: false })
-            }
+            Act::TryLeave { host, deadline, hub_only, guards } => (
+                host,
+                Request::TryLeave {
+                    hub: hub_only.then_some(hub),
+                    deadline: span(deadline),
+                    guards_last_copies: guards,
+                },
+            ),
             Act::Start { host, ref children, wait, timeout, check_existing, rollback, mapped } => {
                 let on_failure = if rollback { OnFailure::Rollback } else { OnFailure::Continue };
                 let child_mapping = mapping(world, children, mapped);

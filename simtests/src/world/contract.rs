@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use process_hub_checks::Check;
 pub use process_hub_checks::contract::Faults;
 use process_hub_checks::contract::{MIN_PLANNED_TIMEOUT, Memory, Premises};
-use process_hub_core::config::Partition;
+use process_hub_core::config::{Migration, Partition};
 use process_hub_core::{Hub, Phase};
 use serde::{Deserialize, Serialize};
 
@@ -20,6 +20,9 @@ use crate::oracles::history::History;
 
 /// The shortest timeout or deadline that a drawn run gives a planned act, in microseconds. Traces depend on it.
 pub(crate) const MIN_DRAWN_TIMEOUT: u64 = 5 * SECOND;
+
+/// The first protocol under which mailboxes and belongings move.
+const WHOLE_MOVES_SINCE: u16 = 8;
 
 /// The premises of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,16 +122,48 @@ impl World {
         self.contract_state = ContractState::new(contract, self.config.bounds, self.hosts.len());
         self.select_checks();
         self.observer.history = History::new(self.contract_state.checks.clone());
+        if !self.is_healthy() {
+            self.observer.history.checker.link_broke();
+        }
     }
 
-    fn checks_under(&self, contract: Contract, bounds: &Bounds) -> Vec<Check> {
+    /// Whether the network has been healthy throughout.
+    pub(super) fn is_healthy(&self) -> bool {
+        self.contract_state.contract.faults <= Faults::Crashes
+    }
+
+    /// Turns the checks of messages on for the messages from now on, whatever faults the run has had. The cluster must
+    /// be at rest, and only planned acts may follow until [`Self::end_calm_span`].
+    pub(crate) fn begin_calm_span(&mut self) {
+        let hub = self.hub_in_effect();
+        let mut premises = self.mail_premises();
+        premises.moves_are_whole = self
+            .running_hosts()
+            .into_iter()
+            .all(|host| self.protocol(host) >= WHOLE_MOVES_SINCE);
+        premises.may_fail_messages = hub.window.is_some();
+        premises.may_delay_children = !matches!(hub.migration, Migration::ColdSwap { .. } | Migration::HotSwap { .. });
+
+        let checks = Contract::STRONGEST.checks(&self.bounds_of(hub), self.hosts.len(), premises);
+        self.observer.history.checker.begin_calm_span(&checks);
+    }
+
+    pub(crate) fn end_calm_span(&mut self) {
+        self.select_checks();
+    }
+
+    fn mail_premises(&self) -> Premises {
         let mut premises = Premises::default();
         premises.moves_are_whole = !self.two_releases;
         premises.accounts_for_casts = true;
+        premises.shows_all_risks = true;
         premises.reports_room = self.mail.setup.reports_room || self.mailbox_capacity == usize::MAX;
         premises.may_fail_messages = self.mail.may_fail;
+        premises
+    }
 
-        let mut checks = contract.checks(bounds, self.contract_state.nodes, premises);
+    fn checks_under(&self, contract: Contract, bounds: &Bounds) -> Vec<Check> {
+        let mut checks = contract.checks(bounds, self.contract_state.nodes, self.mail_premises());
         if contract.faults == Faults::Unforgotten && self.contract_state.changes_survive {
             checks.push(Check::Survives);
         }
@@ -144,7 +179,11 @@ impl World {
     /// Callers have given a message a cause to fail, such as a full mailbox.
     pub(super) fn note_message_may_fail(&mut self) {
         self.mail.may_fail = true;
-        self.select_checks();
+        self.contract_state.checks.retain(|check| *check != Check::Served);
+
+        // The other checks of a calm span stay on.
+        let others = Vec::from_iter(Check::ALL.iter().copied().filter(|check| *check != Check::Served));
+        self.observer.history.checker.keep_only(&others);
     }
 
     /// Whether the act may happen now. After the heal every run is a script.
@@ -207,6 +246,10 @@ impl World {
         if (state.contract, state.changes_survive) != after {
             (state.contract, state.changes_survive) = after;
             self.select_checks();
+        }
+
+        if needed.faults > Faults::Crashes {
+            self.observer.history.checker.link_broke();
         }
     }
 
@@ -330,7 +373,7 @@ impl World {
             }
             // Operators empty only one node, so that another can always take the children.
             Act::Drain { host, .. } | Act::Weight { host, .. } | Act::Operate { host, .. } => planned_if(host == 0),
-            Act::Leave { host, deadline, .. } | Act::TryLeave { host, deadline } => {
+            Act::Leave { host, deadline, .. } | Act::TryLeave { host, deadline, .. } => {
                 self.contract_after_leave(host, deadline)
             }
             Act::RollOut { ref order, deadline, .. } => order.first().map_or(contract, |first| {

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use process_hub_core::LoadSample;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply};
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
+use process_hub_core::{LoadSample, StateUse};
 
 use super::World;
 use super::context::context;
 use super::host::{Arrival, Host};
 use super::moment::Moment;
+use super::quirks::{Occasion, QuirkKind};
 use crate::base::HostId;
 use crate::base::names::node_name;
 use crate::base::random::{Purpose, Random};
@@ -32,12 +34,7 @@ impl World {
         match effect {
             Effect::Send { to, lane, message: Packet(message) } => self.send(host, to, lane, message),
             Effect::Dial { .. } | Effect::Hangup { .. } => self.apply_to_links(host, effect),
-            Effect::BeforeMove { hub, instances, .. } => {
-                self.count("move_announced");
-                for (_, sequence) in instances {
-                    self.defer_arrival(host, Arrival::Child { hub: hub.clone(), sequence, event: ChildEvent::MayMove });
-                }
-            }
+            Effect::BeforeMove { hub, instances, .. } => self.run_move_handlers(host, &hub, instances),
             Effect::Start { pid, spec, standby, .. } => self.start_child(host, pid.sequence, &spec.id, standby),
             Effect::Alter { pid, spec, .. } => children.alter(context!(self), pid.sequence, spec),
             Effect::Stop { sequence, deadline, .. } => {
@@ -45,7 +42,9 @@ impl World {
             }
             // Simulated children ignore roles. The oracles see the effect itself.
             Effect::SetRole { .. } => {}
-            Effect::TakeState { sequence, attempt, .. } => children.request_snapshot(context!(self), sequence, attempt),
+            Effect::TakeState { sequence, attempt, .. } => {
+                children.request_snapshot(context!(self), sequence, attempt, self.mail.setup.reports_work)
+            }
             Effect::GiveState { sequence, state, why, .. } => {
                 children.offer_state(context!(self), sequence, state, &why)
             }
@@ -75,6 +74,23 @@ impl World {
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
             Effect::Persist { number, state } => self.persist(host, number, &state),
             other => panic!("the simulator does not know the effect {other:?}"),
+        }
+    }
+
+    /// Lets the instances move, unless the handlers hang.
+    fn run_move_handlers(&mut self, host: HostId, hub: &HubId, instances: Vec<(ChildId, u64)>) {
+        self.count("move_announced");
+        let rate = self.child_faults.altered;
+        if self
+            .dice
+            .roll_for(QuirkKind::MoveHandlerHangs, rate, Occasion::MoveHandler, host, "")
+            .is_some()
+        {
+            return self.count("move_handler_hangs");
+        }
+
+        for (_, sequence) in instances {
+            self.defer_arrival(host, Arrival::Child { hub: hub.clone(), sequence, event: ChildEvent::MayMove });
         }
     }
 
@@ -139,6 +155,7 @@ impl World {
                 self.deliver_to_node(host, member, letter);
             }
             Arrival::Child { hub, sequence, event } => self.step(host, Input::Child { hub, sequence, event }),
+            Arrival::Input(input) => self.step(host, input),
             Arrival::Room { sequence } => self.report_room(host, sequence),
             Arrival::Dropped { id, cause } => {
                 self.step(host, Input::Dropped { hub: self.hub_id().clone(), id, cause, count: 1 })
@@ -206,6 +223,9 @@ impl World {
 
         let moment = match effect {
             Effect::Start { .. } => Moment::Start,
+            Effect::Dial { .. } => Moment::Handshake,
+            Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } => Moment::Lock,
+            Effect::GiveState { why: StateUse::Merge { .. }, .. } => Moment::Merge,
             Effect::TakeState { .. } | Effect::GiveState { .. } | Effect::Serve { .. } => Moment::Move,
             Effect::Stop { .. } => Moment::Stop,
             Effect::Reply { reply: Reply::Start(Ok(_)) | Reply::Stop(Ok(_)), .. } => Moment::Answer,
@@ -218,6 +238,12 @@ impl World {
                     Moment::Batch
                 }
                 HubMessage::Listing { .. } => Moment::Listing,
+                HubMessage::Handover {
+                    step:
+                        HandoverStep::OfferWithId { why: StateUse::Merge { .. }, .. }
+                        | HandoverStep::OfferWhole { why: StateUse::Merge { .. }, .. },
+                    ..
+                } => Moment::Merge,
                 HubMessage::Handover { .. } => Moment::Move,
                 _ => return,
             },

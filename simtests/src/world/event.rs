@@ -69,6 +69,8 @@ pub(crate) enum ChildStep {
     Handle,
     /// The instance's snapshot is ready.
     SnapshotReady { attempt: u32 },
+    /// The driver reports that the snapshot takes a while.
+    SnapshotPending { attempt: u32, is_busy: bool },
     /// The instance has adopted a handed-over state.
     StateAdopted,
     /// The successor has failed its last try to serve.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
-use process_hub_core::driver::{ChildEvent, DropCause, Request, SearchEvent};
+use process_hub_core::driver::{ChildEvent, DropCause, Input, Request, SearchEvent};
 use process_hub_core::id::{ChildId, HubId, NodeId, RequestId};
 use process_hub_core::{LoadSample, Node, Time};
 
@@ -34,6 +34,8 @@ pub(crate) struct Clock {
 pub(crate) enum Arrival {
     Socket(SocketId, SocketEvent),
     LinksTimeout,
+    /// Any other input of the node.
+    Input(Input),
     LateFrame {
         from: HostId,
         letter: InFlight,

@@ -94,9 +94,7 @@ impl World {
             Outcome::Ended { event, unhandled } => {
                 self.draw_monitors(host, sequence);
                 self.notify_oracles(&Seen::Ended { host, sequence });
-                if !unhandled.is_empty() {
-                    self.send_child_event(host, sequence, ChildEvent::Unhandled { queued: unhandled });
-                }
+                self.return_mailbox(host, sequence, unhandled);
                 self.send_child_event(host, sequence, event);
             }
             Outcome::Handled { operation, reply } => {

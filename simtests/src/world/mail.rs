@@ -14,9 +14,10 @@ use process_hub_core::request::Target;
 use serde::{Deserialize, Serialize};
 
 use super::World;
+use super::child::Unhandled;
 use super::host::Arrival;
 use crate::base::HostId;
-use crate::base::names::{child_id, hub_id};
+use crate::base::names::{child_id, hub_id, node_name};
 use crate::oracles::payload::operation_of;
 use crate::oracles::seen::Violation;
 
@@ -28,6 +29,12 @@ pub struct MailSetup {
     pub reports_room: bool,
     /// Whether states travel with belongings.
     pub has_belongings: bool,
+    /// Whether the drivers report slow snapshots, killed callbacks, and the mailboxes that a leave abandons.
+    pub reports_work: bool,
+    /// Whether messages carry traces.
+    pub has_traces: bool,
+    /// Whether large messages arrive in parts.
+    pub has_parts: bool,
     /// The most casts in a drawn burst; 0 for no bursts.
     pub burst: u64,
     /// The least time that a child takes for a message of a burst, in microseconds.
@@ -102,6 +109,8 @@ impl World {
                 self.count("casts_dropped");
                 self.record_mail(host, &id, Event::Dropped { count });
             }
+            Effect::Abandon { .. } => self.abandon_instances(host),
+            Effect::Trace(_) => self.count("trace_delivered"),
             Effect::Belongings(_) if self.mail.has(MailDefect::LoseBelongings) => {}
             Effect::Belongings(belongings) => self.mail.arriving = *belongings,
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::MailKept { .. }, .. }), .. }
@@ -114,6 +123,13 @@ impl World {
                 if *why == process_hub_core::StateUse::Handover {
                     self.keep_snapshot(host, sequence, state, belongings);
                 }
+                return Some(effect);
+            }
+            // A driver that is not asked for its mailboxes loses them as in a crash.
+            Effect::Reply { reply: Reply::Left(1..) | Reply::HubLeft(Ok(1..)), .. }
+                if !self.mail.setup.reports_work =>
+            {
+                self.observer.history.checker.process_ended(&node_name(host), true);
                 return Some(effect);
             }
             Effect::Reply { id, ref reply } => {
@@ -153,6 +169,30 @@ impl World {
             None => return self.defer_arrival(host, Arrival::Dropped { id, cause }),
         };
         self.defer_arrival(host, Arrival::Child { hub: hub_id(), sequence, event });
+    }
+
+    /// Returns the mailboxes of the instances that still run at the deadline of a leave.
+    fn abandon_instances(&mut self, host: HostId) {
+        for (sequence, unhandled) in self.hosts[host].children.abandon() {
+            self.return_mailbox(host, sequence, unhandled);
+        }
+        self.defer_arrival(host, Arrival::Input(Input::Abandoned { hub: hub_id() }));
+    }
+
+    /// Gives a node the messages that an instance will never handle.
+    pub(super) fn return_mailbox(&mut self, host: HostId, sequence: u64, unhandled: Unhandled) {
+        let Unhandled { id, cut_off, queued } = unhandled;
+        if let Some(message) = cut_off {
+            // The handler has begun, so a cast counts as a killed callback.
+            self.record_mail(host, &id, Event::Dropped { count: message.call.is_none().into() });
+            if self.mail.setup.reports_work {
+                self.defer_arrival(host, Arrival::Input(Input::CutOff { hub: hub_id(), id, callbacks: 1, tasks: 0 }));
+            }
+        }
+
+        if !queued.is_empty() {
+            self.send_child_event(host, sequence, ChildEvent::Unhandled { queued });
+        }
     }
 
     /// Measures a mailbox after this step, if the node awaits room there.

@@ -30,6 +30,7 @@ mod heal;
 pub(crate) mod history;
 mod hook_requests;
 pub(crate) mod host;
+pub(crate) mod inputs;
 mod insider;
 mod instances;
 mod links;

@@ -25,6 +25,12 @@ pub(crate) enum Moment {
     Receipt,
     /// The `Commit` message of a handover is on its way to this node, whose standby copy is about to take over.
     Commit,
+    /// The node offers or takes a state that is to be merged.
+    Merge,
+    /// The node has lost its quorum, and ends its instances.
+    Lock,
+    /// The node has dialled another.
+    Handshake,
     /// A call is on its way from or to this node.
     Call,
     /// A message of a recovery is on its way from or to this node.
@@ -91,7 +97,7 @@ impl Recovery {
 }
 
 impl Moment {
-    pub(crate) const ALL: [Moment; 12] = [
+    pub(crate) const ALL: [Moment; 15] = [
         Moment::Batch,
         Moment::Hello,
         Moment::Stop,
@@ -104,6 +110,9 @@ impl Moment {
         Moment::Leave,
         Moment::Part,
         Moment::Call,
+        Moment::Merge,
+        Moment::Lock,
+        Moment::Handshake,
     ];
 
     /// The step at which a fault of either end interrupts this message.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use process_hub_checks::{Check, Part};
 use process_hub_core::config::{Distribution, Model, Partition, limits};
-use process_hub_core::id::{Member, NodeId};
+use process_hub_core::id::{ChildId, Member, NodeId};
 use process_hub_core::steering::NodeSteering;
 use process_hub_core::{Hub, NotReady};
 
@@ -67,6 +67,7 @@ impl World {
         for &host in part {
             let text = match self.hub(host).map_or(Err(NotReady::Leaving), Hub::readiness) {
                 _ if self.observer.truth.hosts[host].stalled || self.is_leaving(host) => "has not finished".to_owned(),
+                _ if self.hub(host).is_some_and(hides_lock) => "does not say why it is locked".to_owned(),
                 Err(reason) if !self.is_true_unready_reason(reason, host, part) => {
                     format!("is not ready ({})", reason.code())
                 }
@@ -183,6 +184,13 @@ impl World {
             .map_err(|found| Violation::of_check(found, self.now, None))
     }
 
+    fn has_waiting_messages(&self, child: &ChildId) -> bool {
+        self.running_hosts().into_iter().any(|host| {
+            self.hosts[host].children.has_messages_for(child)
+                || self.hub(host).is_some_and(|hub| hub.keeps_messages_for(child))
+        })
+    }
+
     /// The lookups on these hosts, and the number of copies that each child must have.
     fn lookups(&self, hosts: &[HostId]) -> Part {
         let name = |host: &HostId| self.observer.truth.names[*host].clone();
@@ -195,6 +203,16 @@ impl World {
                     part.lists_metadata(&node, id, &spec.metadata);
                 }
             }
+        }
+
+        // Under faults a backlog may wait for minutes, also on a node that is cut off.
+        for id in self
+            .observer
+            .history
+            .receivers()
+            .filter(|id| !self.is_healthy() && self.has_waiting_messages(id))
+        {
+            part.keeps_messages_for(id);
         }
 
         let Some((_, hub)) = hubs().next() else { return part };
@@ -248,4 +266,9 @@ impl World {
         // The copy that waits for a locked member may be the active one.
         part.one_active(config.redundancy.model() == Model::ActivePassive && !has_locked_member)
     }
+}
+
+/// Whether a hub that has joined is locked, and gives its operator no cause.
+fn hides_lock(hub: &Hub) -> bool {
+    hub.readiness() == Err(NotReady::Locked) && hub.lock_cause().is_none_or(|cause| cause.to_string().is_empty())
 }

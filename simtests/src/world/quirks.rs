@@ -45,6 +45,7 @@ pub(crate) enum QuirkKind {
     SaveFails,
     Watched,
     Idles,
+    MoveHandlerHangs,
 }
 
 /// A kind of point at which a random fault can occur, such as a child's start. The occasions of each kind are numbered
@@ -75,6 +76,7 @@ pub(crate) enum Occasion {
     Part,
     Watch,
     Idle,
+    MoveHandler,
 }
 
 /// One recorded occurrence of a random fault.

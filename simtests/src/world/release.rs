@@ -50,6 +50,7 @@ impl World {
         let mut options = HubOptions::default();
         options.max_protocol = protocol;
         options.reports_room = self.mail.setup.reports_room && !self.mail.has(MailDefect::PourIntoMailbox);
+        options.accounting.answers_abandon = self.mail.setup.reports_work;
         self.breakages.configure(&mut options);
         self.install_deployed_release(host, &mut options);
         options

@@ -83,7 +83,10 @@ impl World {
             && match input {
                 Input::Message { message: Packet(message), .. } => is_of_second_hub(message),
                 Input::Request { id, .. } => self.second_hub_requests.contains(id),
-                Input::Child { hub, .. } | Input::Altering { hub, .. } | Input::Load { hub, .. } => *hub == name(),
+                Input::Child { hub, .. }
+                | Input::Altering { hub, .. }
+                | Input::Load { hub, .. }
+                | Input::Abandoned { hub } => *hub == name(),
                 _ => false,
             }
     }
@@ -107,6 +110,7 @@ impl World {
                 | Effect::Hook { hub, .. }
                 | Effect::RegistryChanged { hub, .. }
                 | Effect::HubClosed { hub }
+                | Effect::Abandon { hub }
                 | Effect::SampleLoad { hub } => *hub == name(),
                 _ => false,
             }
@@ -120,6 +124,7 @@ impl World {
             Effect::TakeState { sequence, attempt, .. } => {
                 (sequence, ChildEvent::State { attempt, state: Ok(Bytes::new()), queued: Vec::new() })
             }
+            Effect::Abandon { hub } => return self.defer_arrival(host, Arrival::Input(Input::Abandoned { hub })),
             Effect::GiveState { sequence, .. } => (sequence, ChildEvent::StateTaken { result: Ok(()) }),
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
                 return self.apply_effect(host, effect, &mut Vec::new());

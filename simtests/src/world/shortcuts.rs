@@ -11,8 +11,8 @@ use process_hub_core::id::{ChildId, HubId, Kind, Member, RequestId};
 use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
 use process_hub_core::{Node, Time};
 
-use super::World;
 use super::host::Process;
+use super::{World, inputs};
 use crate::base::HostId;
 
 /// In one seed in this many all calls go through the core, as on an embedded node or with a flight recorder.
@@ -46,6 +46,16 @@ impl World {
     /// Passes an input to a shortcut, or else to the core.
     pub(super) fn handle(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
         let has_shortcuts = !self.is_misdelivering && !self.is_embedded();
+        let input = if self.mail.setup.has_traces { inputs::traced(input) } else { input };
+        let input = if self.net_faults.uses_codec && !has_shortcuts {
+            super::codec::undecoded(input)
+        } else {
+            input
+        };
+        for name in inputs::names(&input) {
+            self.count(name);
+        }
+
         if has_shortcuts && let Some(taken) = self.offer(host, now, &input, effects) {
             return self.count(taken);
         }
@@ -54,11 +64,6 @@ impl World {
             return;
         };
         if !has_shortcuts {
-            let input = if self.net_faults.uses_codec {
-                super::codec::undecoded(input)
-            } else {
-                input
-            };
             return node.step(now, input, effects);
         }
 
@@ -67,7 +72,12 @@ impl World {
 
         // A needless tick would hide a timer that the core has forgotten.
         if !is_periodic || node.next_timeout().is_some_and(|at| at <= now) {
-            node.step(now, input, effects);
+            let step = if self.mail.setup.has_parts {
+                inputs::step_in_parts
+            } else {
+                Node::step
+            };
+            step(node, now, input, effects);
         }
         for effect in effects.iter() {
             shortcuts.update_routes(node, hub, effect);

@@ -136,6 +136,7 @@ impl fmt::Display for Quirk {
             QuirkKind::Misdelivered => write!(f, "message {time} from {of} comes to {at} in a wrong envelope, too"),
             QuirkKind::AcknowledgedLate => write!(f, "{at} acknowledges {of} late, time {time}"),
             QuirkKind::Watched => write!(f, "callers watch {of} on {at} at its event {time}"),
+            QuirkKind::MoveHandlerHangs => write!(f, "the handlers of move {time} on {at} hang"),
             QuirkKind::Idles => write!(f, "instance {time} of {of} on {at} becomes idle"),
             QuirkKind::HookAsks => write!(f, "a handler at {at} asks for something at event {time} of {of}"),
             QuirkKind::ToldLate => write!(f, "{at} hears late what children say, time {time}"),

@@ -116,6 +116,9 @@ pub struct Setup {
     /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
     #[serde(default)]
     pub brief: bool,
+    /// Whether a busy child moves once the cluster has converged.
+    #[serde(default)]
+    pub calm_span: bool,
     /// The drill that ends the run. It replaces the usual final checks, in which a new node joins and further
     /// operations are tried on the converged cluster.
     #[serde(default)]

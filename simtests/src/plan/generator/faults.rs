@@ -26,7 +26,8 @@ impl Generator {
         let times: Vec<u64> = acts.map(|((at, _), _)| *at).collect();
         if let Some(at) = self.random.pick(&times).filter(|_| self.occurs(Feature::Company)) {
             let lead = self.random.log_between(10, 20 * MILLISECOND);
-            let child = self.random.below(self.plan.children);
+            let aimed = self.child_in_transition(world, host);
+            let child = aimed.unwrap_or_else(|| self.random.below(self.plan.children));
             self.flurry(at.saturating_sub(lead).max(now), host, child);
         }
     }
@@ -156,11 +157,12 @@ impl Generator {
         let deadline = self.random.log_between(SECOND / 8, 12 * SECOND);
         // A process that leaves only the hub then exits without notifying its peers.
         let hub_only = self.random.chance(percent(30));
-        let waits = !hub_only && self.random.chance(percent(40));
+        let waits = self.random.chance(percent(40));
+        let guards = self.random.coin();
         self.at(
             now,
             if waits {
-                Act::TryLeave { host, deadline }
+                Act::TryLeave { host, deadline, hub_only, guards }
             } else {
                 Act::Leave { host, deadline, hub_only }
             },

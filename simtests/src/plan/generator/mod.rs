@@ -239,7 +239,10 @@ impl Generator {
                     None => self.schedule(now, Task::Fire(feature, host)),
                 }
             }
-            Task::Fire(kind, host) if ROWS[kind as usize].group == Group::Request => self.requests(now, kind, host),
+            Task::Fire(kind, host) if ROWS[kind as usize].group == Group::Request => {
+                let child = self.child_in_transition(world, host);
+                self.requests(now, kind, host, child);
+            }
             Task::Fire(family, host) => self.fault(world, now, family, host),
             Task::Save if self.has(Feature::Disks) => {
                 let host = self.any_host();
@@ -266,7 +269,7 @@ impl Generator {
             Feature::Leader => Some(Moment::Declaration),
             Feature::Midway => Some(Moment::Part),
             Feature::Handover => {
-                self.requests(now, Feature::Move, host);
+                self.requests(now, Feature::Move, host, None);
                 self.random.pick(&[Moment::Commit, Moment::Commit, Moment::Receipt])
             }
             _ if !self.occurs(Feature::Aim) => None,
@@ -282,8 +285,9 @@ impl Generator {
         let is_boot = matches!(act, Act::Boot { .. });
         let recovers = now > BOOTED_AT && (is_boot || matches!(act, Act::Uncut { .. } | Act::Crash { .. }));
         if random.chance(self.plan.point.rate(Feature::Relapse)) && recovers {
-            // A recovery also moves and merges states.
-            let moments = [&Recovery::ALL.map(Moment::Recovery)[..], &[Moment::Receipt; 2]].concat();
+            // A recovery also opens links, and moves and merges states.
+            let others = [Moment::Handshake, Moment::Receipt, Moment::Receipt, Moment::Merge, Moment::Merge];
+            let moments = [&Recovery::ALL.map(Moment::Recovery)[..], &others].concat();
             self.arm(Feature::Relapse, moments[random.below(moments.len())]);
         } else if is_boot && self.has(Feature::Leave) && random.chance(percent(10)) {
             self.arm(Feature::Leave, Moment::Joining(Joining::ALL[random.below(Joining::ALL.len())]));

@@ -5,8 +5,10 @@ use std::ops::Range;
 use process_hub_core::config::limits;
 
 use super::Generator;
+use crate::base::names::child_number;
 use crate::base::{HostId, MILLISECOND, SECOND, percent};
 use crate::plan::space::{Feature, Group};
+use crate::world::World;
 use crate::world::act::{Act, Declared, Operation, Restarts};
 use crate::world::contract::MIN_DRAWN_TIMEOUT;
 use crate::world::mail::Burst;
@@ -15,10 +17,17 @@ use crate::world::mail::Burst;
 const ON_DEMAND: usize = 4;
 
 impl Generator {
-    /// Makes a request, which a flurry or a storm may follow.
-    pub(super) fn requests(&mut self, now: u64, kind: Feature, host: HostId) {
-        let mut target = (host, self.random.below(self.plan.children));
-        if kind == Feature::Call {
+    /// One of the drawn children whose instance on `host` is in the midst of a start, a handover, a merge or a stop.
+    pub(super) fn child_in_transition(&mut self, world: &World, host: HostId) -> Option<usize> {
+        let numbers = world.hosts[host].children.in_transition().filter_map(child_number);
+        let drawn = numbers.filter_map(|number| number.checked_sub(self.plan.first_child));
+        self.random.pick(&Vec::from_iter(drawn.filter(|nth| *nth < self.plan.children)))
+    }
+
+    /// Makes a request for the `aimed` child, or else for any. A flurry or a storm may follow.
+    pub(super) fn requests(&mut self, now: u64, kind: Feature, host: HostId, aimed: Option<usize>) {
+        let mut target = (host, aimed.unwrap_or_else(|| self.random.below(self.plan.children)));
+        if kind == Feature::Call && aimed.is_none() {
             // Only a repeated call finds a shortcut.
             target = self.last_call.filter(|_| self.random.coin()).unwrap_or(target);
             self.last_call = Some(target);

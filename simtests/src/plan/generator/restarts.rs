@@ -26,7 +26,7 @@ impl Generator {
         let leave = match self.random.below(4) {
             0 => Act::RollOut { order: self.shuffled_hosts(), deadline, setting: None },
             1 => Act::Leave { host, deadline, hub_only: self.random.coin() },
-            _ => Act::TryLeave { host, deadline },
+            _ => Act::TryLeave { host, deadline, hub_only: false, guards: self.random.coin() },
         };
         self.at(now, leave);
 

@@ -24,7 +24,7 @@ impl Run {
         }
 
         let deadline = 2 * self.converges_within(hosts);
-        Act::TryLeave { host: needed[0], deadline }.carry_out(&mut self.world);
+        Act::TryLeave { host: needed[0], deadline, hub_only: false, guards: false }.carry_out(&mut self.world);
         self.advance(random.log_between(SECOND / 10, 5 * SECOND))?;
 
         for host in spared {

@@ -6,8 +6,12 @@ use process_hub_core::driver::ChildEvent;
 
 use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, SimState, Stage};
 
+/// How long a driver waits for a snapshot before the driver reports the delay, in microseconds.
+const PENDING_AFTER: u64 = 50_000;
+
 impl Children {
-    pub(crate) fn request_snapshot(&mut self, cx: &mut Context<'_>, sequence: u64, attempt: u32) {
+    /// With `reports_work`, the driver reports a slow snapshot, and blames an earlier callback for half of those.
+    pub(crate) fn request_snapshot(&mut self, cx: &mut Context<'_>, sequence: u64, attempt: u32, reports_work: bool) {
         let Some(it) = self.instances.get_mut(&sequence) else { return };
         let mut roll = it.roll(cx, Occasion::Freeze);
         let faults = cx.child_faults;
@@ -22,6 +26,17 @@ impl Children {
                 return cx.count("state_hangs");
             }
             cx.count_if(slow, "state_slow");
+            if reports_work && takes > 2 * PENDING_AFTER {
+                let is_busy = roll.coin();
+                it.schedule(cx, PENDING_AFTER, ChildStep::SnapshotPending { attempt, is_busy });
+                if is_busy {
+                    it.schedule(
+                        cx,
+                        roll.span(PENDING_AFTER + 1, takes - 1),
+                        ChildStep::SnapshotPending { attempt, is_busy: false },
+                    );
+                }
+            }
             it.schedule(cx, takes, ChildStep::SnapshotReady { attempt });
         }
     }

@@ -5,7 +5,7 @@ use process_hub_core::driver::{ChildEvent, DropCause};
 use process_hub_core::host::room::{RoomWait, Usage};
 use process_hub_core::id::ChildId;
 
-use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, Stage};
+use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, Stage, Unhandled};
 use crate::oracles::payload::{operation_of, reply_to};
 
 impl Children {
@@ -16,6 +16,18 @@ impl Children {
             .values()
             .filter(|it| it.stage == Stage::Up && !it.standby && !it.frozen);
         serving.filter(|it| it.mailbox.is_empty()).map(|it| &it.id)
+    }
+
+    pub(crate) fn has_messages_for(&self, child: &ChildId) -> bool {
+        self.instances.values().any(|it| it.id == *child && !it.mailbox.is_empty())
+    }
+
+    /// Empties all mailboxes, by the instances' sequence numbers.
+    pub(in crate::world) fn abandon(&mut self) -> Vec<(u64, Unhandled)> {
+        self.instances
+            .values_mut()
+            .map(|it| (it.sequence, it.give_up_mailbox()))
+            .collect()
     }
 
     pub(crate) fn has_room(&self, sequence: u64, capacity: usize) -> bool {
@@ -71,6 +83,11 @@ impl Children {
 }
 
 impl Instance {
+    pub(super) fn give_up_mailbox(&mut self) -> Unhandled {
+        let cut_off = self.mailbox.pop_front_if(|_| self.is_handling);
+        Unhandled { id: self.id.clone(), cut_off, queued: self.mailbox.drain(..).collect() }
+    }
+
     pub(super) fn finish_message(&mut self, cx: &mut Context<'_>) -> Option<Outcome> {
         let roll = self.roll(cx, Occasion::Call);
         let fails = cx.dice.occurs(&roll, QuirkKind::CallFails, cx.child_faults.call_fails);

@@ -108,6 +108,14 @@ struct Instance {
     incoming_state: Option<(Bytes, bool)>,
 }
 
+/// The mailbox of an instance that has ended.
+pub(super) struct Unhandled {
+    pub(super) id: ChildId,
+    /// The message whose handler had begun.
+    pub(super) cut_off: Option<Queued>,
+    pub(super) queued: Vec<Queued>,
+}
+
 /// The result of an instance's step.
 pub(super) enum Outcome {
     /// Only the node needs to know.
@@ -119,7 +127,7 @@ pub(super) enum Outcome {
     Ending,
     Ended {
         event: ChildEvent,
-        unhandled: Vec<Queued>,
+        unhandled: Unhandled,
     },
     Handled {
         operation: u64,
@@ -313,6 +321,9 @@ impl Children {
             }
             (ChildStep::Handle, Stage::Up | Stage::Stopping) => it.finish_message(cx),
             (ChildStep::SnapshotReady { attempt }, Stage::Up) => it.finish_snapshot(cx, attempt),
+            (ChildStep::SnapshotPending { attempt, is_busy }, Stage::Up) if it.snapshot_attempt == Some(attempt) => {
+                Some(Outcome::Event(ChildEvent::SnapshotPending { attempt, is_busy }))
+            }
             (ChildStep::StateAdopted, Stage::Up) => it.finish_adoption(cx),
             // Like the real driver, let a successor that is asked for its state hand that state on.
             (ChildStep::CannotServe, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
@@ -338,12 +349,14 @@ impl Children {
     }
 
     fn end(&mut self, sequence: u64, event: ChildEvent) -> Option<Outcome> {
-        let it = self.instances.remove(&sequence)?;
-        // A real instance may have begun to handle the message in progress.
-        Some(Outcome::Ended {
-            event,
-            unhandled: it.mailbox.into_iter().skip(usize::from(it.is_handling)).collect(),
-        })
+        let mut it = self.instances.remove(&sequence)?;
+        Some(Outcome::Ended { event, unhandled: it.give_up_mailbox() })
+    }
+
+    /// The children whose instances are in the midst of a start, a handover, a merge or a stop.
+    pub(crate) fn in_transition(&self) -> impl Iterator<Item = &ChildId> {
+        let is_steady = |it: &Instance| it.stage == Stage::Up && it.serves() && it.incoming_state.is_none();
+        self.instances.values().filter(move |it| !is_steady(it)).map(|it| &it.id)
     }
 
     /// Returns an event that reaches the node at once. An event is late if it has a `fault`, or follows a late one.

@@ -1,7 +1,8 @@
 //! Simulates the file that holds a hub's `SavedState`, such as operators' decisions. A write takes time and may fail.
 //! If the host crashes during a write, the write may or may not reach the disk.
 
-use process_hub_core::host::saves::File;
+use process_hub_core::Time;
+use process_hub_core::host::saves::{Due, File, Write};
 use process_hub_core::saved::SavedState;
 
 use super::{Context, Disk, Moment, Occasion, Task};
@@ -9,8 +10,8 @@ use super::{Context, Disk, Moment, Occasion, Task};
 /// The range of times for a write, in microseconds, on a normal and on a slow disk.
 const WRITE_TIMES: (u64, u64) = (200, 10_000);
 const SLOW_WRITE_TIMES: (u64, u64) = (1_000, 300_000);
-/// The delay before a failed write is repeated, in microseconds.
-const RETRY_DELAY: u64 = File::State.retry_delay().as_micros() as u64;
+/// How often a stalled or failed write is looked at, in microseconds.
+const POLL_INTERVAL: u64 = 50_000;
 /// The key of the random draws for writes of the state file. It keeps them independent of the draws for saves of the
 /// declared children.
 const RANDOM_KEY: &str = "state";
@@ -22,6 +23,8 @@ pub(super) struct Writes {
     written_in: u32,
     /// The write in progress, with its number.
     current: Option<(u64, Vec<u8>)>,
+    /// The driver's schedule for that write.
+    schedule: Option<Write>,
     /// The latest write that was requested while another was in progress.
     queued: Option<(u64, Vec<u8>)>,
     /// Until this time no write completes, unless the faults end first.
@@ -54,34 +57,47 @@ impl Disk {
         self.writes.queued = Some((number, bytes));
 
         if self.writes.current.is_none() {
-            self.begin_write(cx, 0);
+            self.begin_write(cx);
         }
 
         Ok(())
     }
 
-    /// Begins the next write after `delay`, or repeats the one in progress if there is no other.
-    fn begin_write(&mut self, cx: &mut Context<'_>, delay: u64) {
+    /// Begins the next write, or repeats the one in progress if there is no other.
+    fn begin_write(&mut self, cx: &mut Context<'_>) {
         self.writes.current = self.writes.queued.take().or(self.writes.current.take());
         if self.writes.current.is_some() {
             cx.offer(self.host, Moment::Part);
             let (low, high) = if cx.slow_disks && !cx.healed { SLOW_WRITE_TIMES } else { WRITE_TIMES };
             let takes = cx.dice.roll(Occasion::Part, self.host, RANDOM_KEY).span(low, high);
-            self.schedule(cx, delay + takes, Task::Persist);
+            self.writes.schedule = Some(Write::begin(Time(cx.now), File::State));
+            self.schedule(cx, takes, Task::Persist);
         }
     }
 
     /// Returns the number and the state of the write that is due, unless that write stalls or fails.
     pub(crate) fn finish_write(&mut self, cx: &mut Context<'_>) -> Option<(u64, SavedState)> {
-        if !cx.healed && cx.now < self.writes.stalled_until {
-            cx.count("state_write_stalled");
-            self.schedule(cx, RETRY_DELAY / 4, Task::Persist);
+        let schedule = self.writes.schedule.as_mut()?;
+        match schedule.poll(Time(cx.now)) {
+            Some(Due::Repeat) => {
+                self.begin_write(cx);
+                return None;
+            }
+            Some(Due::LogHang) => cx.count("state_write_hangs"),
+            None => {}
+        }
+
+        let is_stalled = !cx.healed && cx.now < self.writes.stalled_until;
+        cx.count_if(is_stalled, "state_write_stalled");
+        if is_stalled || schedule.has_failed() {
+            self.schedule(cx, POLL_INTERVAL, Task::Persist);
             return None;
         }
 
         if self.fails_write(cx, cx.disk_failure_rate / 2, RANDOM_KEY) {
             cx.count("state_write_failed");
-            self.begin_write(cx, RETRY_DELAY);
+            self.writes.schedule.as_mut()?.fail(Time(cx.now));
+            self.schedule(cx, POLL_INTERVAL, Task::Persist);
             return None;
         }
 
@@ -89,7 +105,7 @@ impl Disk {
         self.files.state = Some(bytes);
         self.writes.written_in = self.incarnation;
         cx.count("state_written");
-        self.begin_write(cx, 0);
+        self.begin_write(cx);
         Some((number, self.read_state()?))
     }
 
