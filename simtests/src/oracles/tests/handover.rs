@@ -255,16 +255,16 @@ fn offers_that_never_take_the_relay_fire() {
     let step = HandoverStep::Offer { len: 1, checksum: 1, why: StateUse::Handover };
     let offer = HubMessage::Handover { id: child(), source: 1, to: 1, attempt: 1, step };
 
-    for has_relay in [false, true] {
+    // The relay works before so many of the offers.
+    for (relayed, fires) in [(0, false), (1, false), (3, true)] {
         let mut bench = bench(cold);
-        if has_relay {
-            let body = HubMessage::Resync { epoch: 1 };
-            bench.effect(0, &send(Message::Relay { to: member(1), hub: hub_id(), body }));
-        }
-
-        for _ in 0..3 {
+        for nth in 0..3 {
+            if nth < relayed {
+                let body = HubMessage::Resync { epoch: 1 };
+                bench.effect(0, &send(Message::Relay { to: member(1), hub: hub_id(), body }));
+            }
             bench.effect(0, &send(Message::Hub { hub: hub_id(), body: offer.clone() }));
         }
-        assert_eq!(bench.fired().contains(&"HANDOVER"), has_relay, "{:?}", bench.watch.violations);
+        assert_eq!(bench.fired().contains(&"HANDOVER"), fires, "{:?}", bench.watch.violations);
     }
 }
