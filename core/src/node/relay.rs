@@ -51,7 +51,7 @@ impl Node {
             }
 
             if message.is_for_hubs() {
-                self.detector.frame_sent(self.now, to);
+                self.detector.frame_sent(self.now, to, message);
             }
         }
     }

@@ -38,7 +38,7 @@ impl Node {
         request: impl FnMut(T) -> RequestId,
     ) -> Vec<(T, Reply)> {
         if shortcut.sent() > 0 {
-            self.detector.frame_sent(now, shortcut.peer());
+            self.detector.expect_frame(now, shortcut.peer());
         }
 
         let has_received = shortcut.take_has_received();

@@ -117,6 +117,13 @@ impl Message {
         matches!(self, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. } | Message::Part { .. })
     }
 
+    /// Whether the sender then waits for a sign of life. All messages of hubs do, except the short answers.
+    pub(crate) fn expects_frame(&self) -> bool {
+        let is_answer =
+            matches!(self, Message::Hub { body: HubMessage::BatchAck { .. } | HubMessage::Same { .. }, .. });
+        self.is_for_hubs() && !is_answer
+    }
+
     /// Whether a receiver may handle this message ahead of its backlog, so that a busy node neither looks dead nor
     /// loses its lease. An announcement that a member leaves is not urgent: any of its messages that it overtook would
     /// be dropped.

@@ -5,8 +5,10 @@
 //! message or a probe, and to a suspect. A suspicion may mean a partition, so the node then checks all links. A slow
 //! node always has suspects, and checks all links only if a suspect is silent.
 //!
-//! After the first ping on a link the peer need not send keep-alives, except while it receives hub messages: on a slow
-//! link a ping would wait behind those messages.
+//! After the first ping on a link the peer need not send keep-alives, except while it receives hub messages and sends
+//! none: on a slow link a ping would wait behind those messages. An acknowledgement needs neither a ping nor a
+//! keep-alive, because its receiver waits for it, and so notices its loss.
+//!
 //! Each end decides for itself, so the two need not agree on the size of the cluster.
 
 use alloc::vec::Vec;
@@ -26,9 +28,21 @@ const REASON_SILENT: &str = "silent for three keep-alive periods";
 
 impl FailureDetector {
     /// Records that a hub has sent a message on the link to `to`.
-    pub(crate) fn frame_sent(&mut self, now: Time, to: &Member) {
+    pub(crate) fn frame_sent(&mut self, now: Time, to: &Member, message: &Message) {
+        if let Some(link) = self.names.link_mut(to).filter(|link| link.peer_pings) {
+            link.sent_at = now;
+            link.owes_keepalive = false;
+        }
+
+        if message.expects_frame() {
+            self.expect_frame(now, to);
+        }
+    }
+
+    /// Begins to wait for a frame on the link to `from`, unless the peer sends keep-alives anyway.
+    pub(crate) fn expect_frame(&mut self, now: Time, from: &Member) {
         if self.has_pinged
-            && let Some(link) = self.names.link_mut(to)
+            && let Some(link) = self.names.link_mut(from)
         {
             link.waiting_since.get_or_insert(now);
         }

@@ -89,7 +89,7 @@ impl FailureDetector {
         if let Some(link) = self.names.link_mut(from) {
             link.received_at = self.now;
             link.waiting_since = None;
-            link.owes_keepalive |= message.is_for_hubs();
+            link.owes_keepalive |= message.expects_frame();
         }
     }
 

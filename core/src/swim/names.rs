@@ -19,14 +19,14 @@ pub(super) struct Link {
     pub(super) since: Time,
     /// When the last frame arrived on this link.
     pub(super) received_at: Time,
-    /// When membership last sent a message on this link.
+    /// When this node last sent a message on this link. The hubs' messages count only if the peer pings.
     pub(super) sent_at: Time,
     /// When this node last pinged the peer, which then no longer has to send keep-alives.
     pub(super) pinged_at: Option<Time>,
     /// Whether the peer has pinged, and so needs no keep-alives.
     pub(super) peer_pings: bool,
     /// Whether this node owes the peer a keep-alive, because a hub message has arrived since this node last sent a
-    /// keep-alive or a ping.
+    /// keep-alive, a ping or a hub message.
     pub(super) owes_keepalive: bool,
     /// When this node began to wait for a frame from the peer, if it is waiting. Used only if this node pings the peer.
     pub(super) waiting_since: Option<Time>,

@@ -99,7 +99,7 @@ fn broken_link_is_bypassed_soon_after_its_first_use() {
         cluster.cut_one_way(from, to);
 
         let peer = cluster.member(7);
-        cluster.input(3, |detector, now, _| detector.frame_sent(now, &peer));
+        cluster.input(3, |detector, now, _| detector.expect_frame(now, &peer));
         cluster.run(secs(2));
         assert!(matches!(cluster.machines[3].detector.route(&peer), Route::Via(_)), "{from} to {to}");
         assert_eq!(cluster.deaths(), 0);

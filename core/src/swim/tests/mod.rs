@@ -7,6 +7,7 @@ mod chaos;
 mod cluster;
 mod hostile;
 mod large;
+mod pings;
 mod scenarios;
 mod steps;
 mod verdicts;
