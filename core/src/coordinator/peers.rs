@@ -43,6 +43,9 @@ impl Hub {
     /// Repeats the hellos and stream messages that peers have not answered in time.
     pub(super) fn retransmit_to_peers(&mut self, step: &mut Step<'_>) {
         let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
+        let overdue = self.site.peers.names(|peer| is_due(peer.channel.deadline()));
+        self.assume_common_lag(step.now, &overdue);
+
         let due = self.site.peers.values().filter(|peer| is_due(peer.deadline()));
         let due: Vec<_> = due
             .map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline())))
@@ -62,6 +65,27 @@ impl Hub {
             let has_probed = channel.probe_tail(step);
             if !has_probed {
                 self.retransmit(step, &node);
+            }
+        }
+    }
+
+    /// Repeats the requests of comparisons that peers have not answered in time.
+    pub(super) fn repeat_comparisons(&mut self, step: &mut Step<'_>) {
+        let overdue = self.site.sync.pulls_mut().overdue(step.now);
+        self.assume_common_lag(step.now, &overdue);
+        self.site.sync.repeat_pulls(step, &self.site.membership, &self.site.registry);
+    }
+
+    /// Gives the peers whose answers are overdue as much time as most peers take.
+    fn assume_common_lag(&mut self, now: Time, overdue: &[NodeId]) {
+        if overdue.is_empty() {
+            return;
+        }
+
+        let lag = self.site.peers.common_lag(self.site.config(), now);
+        for node in overdue {
+            if let Some(channel) = self.site.membership.peers_mut().channel_mut(node) {
+                channel.assume_lag(lag);
             }
         }
     }

@@ -174,7 +174,7 @@ impl Hub {
                 self.anti_entropy(step, late);
             }
             Timer::Load => self.placement.ask_for_load(step, &self.site),
-            Timer::Comparison => self.site.sync.repeat_pulls(step, &self.site.membership, &self.site.registry),
+            Timer::Comparison => self.repeat_comparisons(step),
             Timer::Retransmit => self.retransmit_to_peers(step),
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {

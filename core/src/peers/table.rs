@@ -84,6 +84,15 @@ impl Peers {
         lags.get(lags.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
+    /// The median lag in a large hub, and zero in a small one, where a few failures would decide the median.
+    pub(crate) fn common_lag(&self, config: &HubConfig, now: Time) -> Duration {
+        if self.is_large_hub(config, now) {
+            self.median_lag(now)
+        } else {
+            Duration::ZERO
+        }
+    }
+
     /// Whether these peers and this node make a large hub.
     pub(crate) fn is_large_hub(&self, config: &HubConfig, now: Time) -> bool {
         config.size_if_large(self.expected_count(now) + 1).is_some()

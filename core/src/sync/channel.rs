@@ -123,6 +123,12 @@ impl Channel {
         }
     }
 
+    /// Assumes that the peer is as slow as most others, until the peer's next acknowledgement. A rising load would
+    /// otherwise cause a repeat on every link, before any round trip shows the load.
+    pub(crate) fn assume_lag(&mut self, common_lag: Duration) {
+        self.round_trip.last = self.round_trip.last.max(common_lag);
+    }
+
     /// Until when further changes may gather, since they would only queue behind earlier batches. The pause after a
     /// batch is as long as the oldest acknowledgement was overdue at that batch. `None` if the peer keeps up.
     pub(super) fn coalesce_until(&self) -> Option<Time> {
@@ -368,5 +374,23 @@ impl Channel {
     fn backlog_deadline(&self) -> Option<Time> {
         let out = self.outbound.as_ref().filter(|_| !self.slow)?;
         out.full_since().map(|since| since + BACKLOG_TIMEOUT)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::{Boot, NodeId};
+
+    #[test]
+    fn common_lag_delays_repeats_until_the_next_measurement() {
+        let mut channel = Channel::new(Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) });
+        channel.set_linked(true);
+        channel.assume_lag(Duration::from_secs(3));
+        assert_eq!(channel.resend_timeout(), Duration::from_secs(6));
+
+        channel.round_trip.sent(Time::ZERO, (1, 0));
+        channel.round_trip.acknowledged(Time::from_millis(1), (1, 0));
+        assert_eq!(channel.resend_timeout(), MIN_TIMEOUT);
     }
 }

@@ -193,6 +193,16 @@ impl Synchronizer {
 
     /// Repeats the requests whose answers are overdue.
     pub(crate) fn repeat_pulls(&mut self, step: &mut Step<'_>, membership: &Membership, registry: &Registry) {
+        // The round trip may have grown since the request.
+        for peer in self
+            .pulls
+            .overdue(step.now)
+            .iter()
+            .filter_map(|node| membership.peers.get(node))
+        {
+            self.pulls.set_timeout(&peer.member.node, peer.channel.resend_timeout());
+        }
+
         for peer in &self.pulls.retry_overdue(step.now) {
             self.send_next_request(step, membership, registry, peer);
         }

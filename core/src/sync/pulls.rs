@@ -414,6 +414,12 @@ impl Pulls {
         }
     }
 
+    /// The peers whose answers are overdue.
+    pub(crate) fn overdue(&self, now: Time) -> Vec<NodeId> {
+        let overdue = self.in_flight().filter(|comparison| comparison.overdue_at() <= now);
+        overdue.map(|comparison| comparison.peer.clone()).collect()
+    }
+
     /// Returns the peers whose answers are overdue, and restarts their timers. The caller repeats the requests.
     pub(crate) fn retry_overdue(&mut self, now: Time) -> Vec<NodeId> {
         let mut peers = Vec::new();
