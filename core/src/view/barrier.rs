@@ -36,11 +36,12 @@ const MAX_EXTRA_TIMEOUTS: u32 = 7;
 /// message.
 const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 
-/// The timeout of which a hold may take a quarter, while the median round trip is `lag`. The hold stays below one plain
-/// `barrier_timeout`, because the load, and with it the other members' stretch, may end during the hold.
-pub(super) fn stretched_timeout(config: &HubConfig, lag: Duration) -> Duration {
+/// The factor by which a hold of marks may stretch `barrier_timeout`, while the median round trip is `lag`. A quarter of
+/// the result stays below one plain timeout, because the load, and with it the other members' stretch, may end during
+/// the hold.
+pub(super) fn hold_stretch(lag: Duration) -> u32 {
     let extra = u32::try_from(lag.as_micros() / LAG_PER_EXTRA_TIMEOUT.as_micros()).unwrap_or(u32::MAX);
-    config.barrier_timeout.saturating_mul(1 + extra.min(2))
+    1 + extra.min(2)
 }
 
 /// Whether a message counts as progress by its sender. Large messages, handovers and the messages of children are not
@@ -98,8 +99,7 @@ impl View {
     /// Waits another timeout for the marks if the members are slow. Returns whether it does.
     pub(crate) fn stretch_barrier(&mut self, now: Time, config: &HubConfig, peers: &Peers) -> bool {
         let Barrier { deadline, extra_timeouts, probe } = &mut self.barrier;
-        let is_slow =
-            peers.is_large_hub(config, now) && peers.median_lag(now) >= LAG_PER_EXTRA_TIMEOUT * (*extra_timeouts + 1);
+        let is_slow = peers.common_lag(config, now) >= LAG_PER_EXTRA_TIMEOUT * (*extra_timeouts + 1);
         let stretches = is_slow && probe.is_none() && *extra_timeouts < MAX_EXTRA_TIMEOUTS;
         if stretches {
             *deadline = now + config.barrier_timeout;

@@ -69,10 +69,9 @@ impl View {
         let before = self.epoch;
         let was_held = self.is_mark_held();
         let nodes = (peers.expected_count(now) + 1).max(self.members.len());
-        let hold_times = config.size_if_large(nodes).map(|nodes| {
-            let lag = peers.median_lag(now);
-            HoldTimes::new(nodes, lag, super::barrier::stretched_timeout(config, lag))
-        });
+        let hold_times = config
+            .size_if_large(nodes)
+            .map(|nodes| HoldTimes::new(nodes, peers.median_lag(now), config.barrier_timeout));
         let gone: Vec<NodeId> = self
             .members
             .keys()

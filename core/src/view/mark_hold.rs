@@ -8,6 +8,7 @@ use core::time::Duration;
 
 use crate::id::NodeId;
 use crate::time::Time;
+use crate::view::barrier::hold_stretch;
 
 /// How long the view must stay the same, for each pair of nodes. A round of marks takes two messages for each pair.
 const QUIET_PER_PAIR: Duration = Duration::from_micros(50);
@@ -20,18 +21,29 @@ const MAX_QUIET_PERIODS: u32 = 8;
 pub(super) struct HoldTimes {
     /// The time after the last change.
     quiet: Duration,
+    /// A newcomer's hold, if the view stays the same.
+    newcomer: Duration,
     /// The longest time after the first change.
     max: Duration,
 }
 
 impl HoldTimes {
-    /// A hold takes a quarter of the stretched `barrier_timeout` at most, so that no member drops this node for it.
+    /// A hold ends at most a quarter of the stretched `barrier_timeout` after the last change, so that no member drops
+    /// this node for it. `lag` is the median round trip.
     pub(super) fn new(nodes: usize, lag: Duration, barrier_timeout: Duration) -> Self {
+        let stretch = hold_stretch(lag);
+        let limit = barrier_timeout.saturating_mul(stretch) / 4;
+        if stretch > 1 {
+            // Slow members learn of one change seconds apart. No view completes meanwhile, and marks add to the load.
+            let quiet = limit / 2;
+            return Self { quiet, newcomer: limit, max: quiet.saturating_mul(MAX_QUIET_PERIODS) };
+        }
+
         let quiet = QUIET_PER_PAIR * u32::try_from(nodes.saturating_mul(nodes)).unwrap_or(u32::MAX);
-        // On busy machines, changes that belong together arrive a round trip (`lag`) apart.
+        // Changes that belong together arrive a round trip apart.
         let quiet = quiet.max(lag);
-        let max = (quiet * MAX_QUIET_PERIODS).min(barrier_timeout / 4);
-        Self { quiet: quiet.min(max / 2), max }
+        let max = (quiet * MAX_QUIET_PERIODS).min(limit);
+        Self { quiet: quiet.min(max / 2), newcomer: max, max }
     }
 }
 
@@ -68,7 +80,7 @@ impl MarkDebouncer {
     /// Decides whether to hold the mark of a new view, which lacks the members that are `gone`. A small hub has no
     /// `times`.
     pub(super) fn note_view_change(&mut self, now: Time, times: Option<HoldTimes>, stage: JoinStage, gone: &[NodeId]) {
-        let Some(HoldTimes { quiet, max }) = times else {
+        let Some(HoldTimes { quiet, newcomer, max }) = times else {
             *self = Self::default();
             return;
         };
@@ -86,11 +98,12 @@ impl MarkDebouncer {
             now
         };
 
+        let until = (now + quiet).min(since + max);
         self.hold = match stage {
             JoinStage::Joining => Some(MarkHold::WhileJoining),
             _ if self.gone_members.len() == 1 => None,
-            JoinStage::New => Some(MarkHold::Timed { since, until: since + max }),
-            JoinStage::Settled => is_close.then(|| MarkHold::Timed { since, until: (now + quiet).min(since + max) }),
+            JoinStage::New => Some(MarkHold::Timed { since, until: until.max(since + newcomer) }),
+            JoinStage::Settled => is_close.then_some(MarkHold::Timed { since, until }),
         };
     }
 
@@ -173,6 +186,24 @@ mod tests {
         assert_eq!(change(&mut debouncer, 4, &["a"]), None);
         debouncer.note_view_complete();
         assert_eq!([change(&mut debouncer, 5, &["b"]), change(&mut debouncer, 6, &["c"])], [None, Some(26)]);
+    }
+
+    #[test]
+    fn slow_members_hold_their_marks_until_the_changes_pause() {
+        let times = HoldTimes::new(40, Duration::from_millis(400), Duration::from_secs(5));
+        for stage in [JoinStage::New, JoinStage::Settled] {
+            let mut debouncer = MarkDebouncer::default();
+            let ends: alloc::vec::Vec<u64> = (0..16)
+                .filter_map(|second| {
+                    debouncer.note_view_change(Time::from_millis(second * 1_000), Some(times), stage, &[]);
+                    debouncer.deadline().map(|until| until.0 / 1_000)
+                })
+                .collect();
+
+            let since = if stage == JoinStage::New { 0 } else { 1_000 };
+            assert_eq!(ends[10], since + 10_000 + 1_875, "{stage:?}");
+            assert_eq!(ends.last(), Some(&(since + 15_000)), "{stage:?}");
+        }
     }
 
     #[test]
