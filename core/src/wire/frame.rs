@@ -68,7 +68,8 @@ impl FrameReader {
     }
 
     /// Room for the next bytes of a frame that has begun, and that still lacks at least `least` bytes. A read into this
-    /// room replaces [`FrameReader::push`] and its copy. The room ends with the frame at the latest.
+    /// room replaces [`FrameReader::push`] and its copy. The room ends with the frame at the latest. It grows by
+    /// 16 times `least`, or by the bytes that have arrived, so only an authenticated peer should get a high `least`.
     pub fn rest_of_frame(&mut self, least: usize) -> Option<impl BufMut + '_> {
         let len = u32::from_be_bytes(*self.buffer.first_chunk()?) as usize;
         check(len, self.limit).ok()?;
@@ -76,10 +77,9 @@ impl FrameReader {
         let missing = (PREFIX + len)
             .checked_sub(self.buffer.len())
             .filter(|missing| *missing >= least.max(1))?;
-        // Grow only in proportion to the bytes that have arrived. Growing copies those bytes, so a long frame grows once.
-        let arrived = self.buffer.len();
-        self.buffer
-            .reserve(missing.min(if arrived < least { arrived } else { arrived.max(16 * least) }));
+        // Growing copies the bytes that have arrived, so a long frame grows once.
+        let ahead = self.buffer.len().max(least.saturating_mul(16));
+        self.buffer.reserve(missing.min(ahead));
         Some((&mut self.buffer).limit(missing))
     }
 

@@ -28,6 +28,8 @@ use crate::wait::{unless, within, write_all};
 /// The most bytes read or written at a time. This also limits how much data is written ahead of a newly queued
 /// failure-detection probe. Either is larger only if a single message exceeds this size.
 pub(crate) const MAX_CHUNK_BYTES: usize = 64 << 10;
+/// The size of the first read after a large frame.
+const HEAD_BYTES: usize = 4 << 10;
 /// The least that the messages of one read take from the budget.
 const MIN_READ_COST: usize = 1_024;
 /// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
@@ -84,6 +86,7 @@ impl<R: Runtime> Link<R> {
     async fn read<S: AsyncRead>(&self, mut stream: ReadHalf<S>, mut frames: FrameReader) -> SmolStr {
         let mut chunk = vec![0; MAX_CHUNK_BYTES].into_boxed_slice();
         let mut shortcuts = shortcuts::Receiver::new(&self.node, self.id);
+        let mut follows_large_frame = false;
         loop {
             match self.decode(&mut frames) {
                 Ok((messages, bytes)) => {
@@ -103,10 +106,15 @@ impl<R: Runtime> Link<R> {
                 Some(mut rest) => Some(stream.read_buf(&mut rest).await),
                 None => None,
             };
+
+            // A large frame is often followed by another, of which the chunk should take only the head.
+            let chunk_len = if follows_large_frame { HEAD_BYTES } else { MAX_CHUNK_BYTES };
+            follows_large_frame = direct.is_some();
+
             let read = match direct {
                 Some(read) => read,
                 None => {
-                    let read = stream.read(&mut chunk).await;
+                    let read = stream.read(&mut chunk[..chunk_len]).await;
                     if let Ok(count) = read {
                         frames.push(&chunk[..count]);
                     }
