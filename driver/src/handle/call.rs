@@ -24,7 +24,7 @@ use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
 use crate::shared::{Command, Hub, MailboxCheck, await_answer};
 use crate::spans::current_trace;
-use crate::witness::Outgoing;
+use crate::witness::{Outgoing, Witness};
 
 /// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -281,7 +281,8 @@ impl Hub {
         Ok(codec::decode(&reply?)?)
     }
 
-    /// Sends an encoded message.
+    /// Sends an encoded message. The ways past a witness and through the driver are boxed, because each remote call
+    /// allocates and copies this future.
     pub(crate) async fn send(
         &self,
         to: Target,
@@ -292,17 +293,7 @@ impl Hub {
         let kind = options.kind.clone();
         let is_by_name = matches!(to, Target::Child(_));
         let reply = match self.witness() {
-            Some(witness) => {
-                let message = Outgoing {
-                    hub: self,
-                    to: to.id().clone(),
-                    payload: payload.clone(),
-                    options: options.clone(),
-                };
-                witness
-                    .carry(message, Box::pin(self.transmit(to, payload, options, ticket)))
-                    .await?
-            }
+            Some(witness) => Box::pin(self.transmit_past(&**witness, to, payload, options, ticket)).await?,
             None => self.transmit(to, payload, options, ticket).await?,
         };
 
@@ -327,6 +318,26 @@ impl Hub {
         Ok(result?)
     }
 
+    /// Lets the witness of a simulation carry a message.
+    async fn transmit_past(
+        &self,
+        witness: &dyn Witness,
+        to: Target,
+        payload: Bytes,
+        options: SendOptions,
+        ticket: Option<Ticket>,
+    ) -> Result<Reply, CallError> {
+        let message = Outgoing {
+            hub: self,
+            to: to.id().clone(),
+            payload: payload.clone(),
+            options: options.clone(),
+        };
+        witness
+            .carry(message, Box::pin(self.transmit(to, payload, options, ticket)))
+            .await
+    }
+
     /// A call goes straight to the link to its child's node if a route is open.
     async fn transmit(
         &self,
@@ -348,7 +359,7 @@ impl Hub {
                 drop(ticket);
                 Ok(reply.await.map_err(|_| Closed)?)
             }
-            None => self.ask_driver(to, payload, options, ticket).await,
+            None => Box::pin(self.ask_driver(to, payload, options, ticket)).await,
         }
     }
 
