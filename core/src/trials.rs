@@ -549,3 +549,45 @@ pub(crate) fn accepts_loss(site: &Site, kind: &Kind) -> bool {
         .iter()
         .any(|label| label.strip_prefix(OVERRIDE_LABEL) == Some(kind.as_str()))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A kind on which the children have failed in this order. Only the first one's state is still on this node.
+    fn failed_kind(ids: &[&str]) -> FailedKind {
+        let failures = (0..).zip(ids).map(|(at, id)| {
+            let failure = Failure {
+                at: Time::from_millis(at),
+                start: Dot::new(0, at),
+                reason: SmolStr::default(),
+                holder: NodeId::new("n2").unwrap(),
+                counts: true,
+                needs_way_back: false,
+                is_outdated: false,
+                is_here: at == 0,
+                is_owned: false,
+            };
+            (Key::new(&ChildId::new(*id).unwrap()), failure)
+        });
+
+        FailedKind {
+            failures: failures.collect(),
+            changed: BTreeSet::new(),
+            retried: None,
+            is_retry_open: false,
+            retry_at: Time::ZERO,
+            is_retry_due: false,
+            pause: MIN_PAUSE,
+        }
+    }
+
+    #[test]
+    fn room_costs_the_oldest_failure_that_no_refusal_needs() {
+        let mut failed = failed_kind(&["here", "old", "new"]);
+        assert_eq!([failed.make_room(), failed.make_room()], [true, false]);
+
+        let kept: BTreeSet<&str> = failed.failures.keys().map(|key| key.id.as_str()).collect();
+        assert_eq!(kept, ["here", "new"].into());
+    }
+}

@@ -399,3 +399,22 @@ impl Backlog {
         frees_senders
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refused_parcel_keeps_its_casts_and_leaves_again_after_a_pause() {
+        let mut casts = Queue::default();
+        casts.push(QueuedMessage::new(None, "x".into(), None));
+
+        let mut backlog = Backlog::default();
+        backlog.parcel_sent();
+        backlog.parcel_refused(Time::ZERO, casts);
+
+        let times = [Time::ZERO, Time::ZERO + REVIEW_INTERVAL];
+        assert_eq!(times.map(|now| backlog.may_send_parcel(now)), [false, true]);
+        assert_eq!(backlog.casts(), 1);
+    }
+}

@@ -242,3 +242,28 @@ impl Calls {
 fn wire_cast(cast: &QueuedMessage) -> WireCast {
     WireCast { payload: cast.payload.clone(), trace: wire_trace(cast.trace.as_ref()) }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::driver::Effects;
+    use crate::id::{ChildId, HubId};
+
+    #[test]
+    fn freed_window_wakes_only_the_children_that_fit() {
+        let node = NodeId::new("n2").unwrap();
+        let half = WINDOW_BYTES / 2;
+        let mut mail = Mail::default();
+        mail.windows.entry(node.clone()).or_default().bytes = WINDOW_BYTES;
+        for id in ["a", "b", "c"] {
+            mail.await_window(&node, &Key::new(&ChildId::new(id).unwrap()), half);
+        }
+
+        let mut effects = Effects::new();
+        let mut step = Step::new(HubId::new("hub").unwrap(), Time::ZERO, &mut effects);
+        for expected in [1, 2] {
+            mail.free_window(&mut step, &node, half);
+            assert_eq!(core::iter::from_fn(|| step.next_dirty()).count(), expected);
+        }
+    }
+}

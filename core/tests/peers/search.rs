@@ -88,6 +88,7 @@ fn an_obstructed_node_starts_nothing() {
         net.0.with(1, |host, _| host.ask(start(children(3))));
         net.repeat(&input, 30);
         assert_eq!([net.readiness(1), net.readiness(2)], [Err(why); 2]);
+        assert_eq!(net.0.machines[1].node.search_obstacle().map(|(obstacle, _)| obstacle), Some(why));
         assert!(net.0.machines.iter().all(|host| host.live().count() == 0));
 
         // The leave must not wait for the other joiner.

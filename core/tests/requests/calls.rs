@@ -178,3 +178,21 @@ fn services_answer_in_a_locked_hub() {
     world.input("n1", HubInput::Congested(world.member("n2").unwrap()));
     assert_eq!(ask(&mut world, "n2"), Reply::Call(Err(CallError::Overloaded(id("echo")))));
 }
+
+#[test]
+#[expect(deprecated, reason = "earlier drivers call each other in this way")]
+fn call_to_a_driver_goes_to_its_node() {
+    let mut world = World::new(&["n1", "n2"]);
+    let Member { node: callee, boot } = world.member("n2").unwrap();
+    let to = Target::Pid(id("c0"), Pid { node: callee, boot, sequence: Pid::DRIVER });
+    let request = Request::Call { hub: hub_id(), to, payload: "x".into(), timeout: Duration::from_secs(5) };
+    world.input("n1", HubInput::Request { id: RequestId(77), request });
+
+    let calls: Vec<_> = world
+        .wires
+        .iter()
+        .filter(|(.., body)| matches!(body, HubMessage::Call { sequence: Pid::DRIVER, .. }))
+        .map(|(_, to, _)| to.node.as_str())
+        .collect();
+    assert_eq!(calls, ["n2"]);
+}
