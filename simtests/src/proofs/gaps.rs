@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use process_hub_core::driver::Effect;
 use process_hub_core::id::{ChildId, Member};
-use process_hub_core::internals::HubMessage;
+use process_hub_core::internals::{HubMessage, WireGrant};
 use process_hub_core::spec::{ChildSpec, Role};
 
 use super::{CheckContext, Event};
@@ -31,6 +31,8 @@ struct NodeState {
     confirmed_view: (Vec<Member>, u64),
     /// The role of each instance.
     roles: BTreeMap<u64, Role>,
+    /// The number of the last grant that the node has sent.
+    last_grant_number: u64,
 }
 
 /// The newest stream from one member.
@@ -63,6 +65,14 @@ impl Checks {
         let tick = at.record.tick;
         if let Event::Effect(Effect::Start { pid, role, .. }) = event {
             own.note_role(pid.sequence, *role);
+        }
+
+        if let Event::Sent(_, body) = event
+            && let Some(batch) = at.record.own_batch(at.node.id, body)
+        {
+            for grant in &batch.grants {
+                own.check_grant(at, grant);
+            }
         }
 
         match event {
@@ -135,6 +145,26 @@ impl NodeState {
             if node.view.contains(member) && !before.contains(member) && gap.since > then {
                 gap.since = gap.since.max(marked);
             }
+        }
+    }
+
+    /// GAP: a stale home grants nothing. An acknowledgement leaves behind all earlier changes, so a grant that follows
+    /// the acknowledgement of a new stream was decided during the gap.
+    fn check_grant(&mut self, at: &CheckContext<'_>, grant: &WireGrant) {
+        if grant.number <= self.last_grant_number {
+            return;
+        }
+
+        self.last_grant_number = grant.number;
+        if grant.act.is_none() || grant.view.0 != at.node.view_hash {
+            return;
+        }
+
+        for (member, _) in at.node.stable_peers(at.record) {
+            let Some(gap) = self.gaps.get(member).filter(|gap| gap.is_acknowledged) else { continue };
+            at.check("GAP", gap.answered > 0, || {
+                format!("the node grants for {} before comparing with {member}", grant.id)
+            });
         }
     }
 

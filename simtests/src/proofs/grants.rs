@@ -112,10 +112,6 @@ impl Checks {
     fn check_start(&mut self, at: &CheckContext<'_>, spec: &ChildSpec) {
         let own = at.node_entry(&mut self.nodes);
         let id = &spec.id;
-        let restarts = |last: &u64| {
-            at.instance(*last)
-                .is_none_or(|it| it.stop_reason.is_none() || it.standby && it.up_at.is_none())
-        };
         let has_lapsed = |last: &u64| {
             own.highest_row_sequences
                 .get(id)
@@ -124,7 +120,7 @@ impl Checks {
         if own
             .last_sequences
             .get(id)
-            .is_some_and(|last| restarts(last) && !has_lapsed(last))
+            .is_some_and(|last| at.may_restart(*last) && !has_lapsed(last))
         {
             return;
         }

@@ -77,11 +77,7 @@ impl Grantee {
             .config
             .as_ref()
             .is_none_or(|config| config.migration == Migration::Autonomous);
-        // A restart needs no grant.
-        let may_restart = |last: &u64| {
-            at.instance(*last)
-                .is_none_or(|it| it.stop_reason.is_none() || it.standby && it.up_at.is_none())
-        };
+        let may_restart = |last: &u64| at.may_restart(*last);
         if is_autonomous
             || node.view_hash != node.view_hash_before
             || self.last_sequences.get(id).is_some_and(may_restart)

@@ -203,6 +203,12 @@ impl CheckContext<'_> {
         self.truth.instance(self.node.host, sequence)
     }
 
+    /// Whether an instance that follows the node's instance `last` may be a restart, which needs no grant.
+    fn may_restart(&self, last: u64) -> bool {
+        self.instance(last)
+            .is_none_or(|it| it.stop_reason.is_none() || it.standby && it.up_at.is_none())
+    }
+
     /// The child of which the node decides to begin an instance. Alter handlers run after that decision.
     fn starting_child<'e>(&self, event: Event<'e>) -> Option<&'e ChildSpec> {
         let host = self.node.host;

@@ -74,6 +74,22 @@ fn only_a_comparison_after_the_gap_counts() {
 }
 
 #[test]
+fn stale_home_grants_nothing() {
+    for (answered, fires) in [(false, true), (true, false)] {
+        let mut trace = Trace::new();
+        trace.receive(0, 1, numbered(0, Batch::default()));
+        trace.send(0, 1, ack(0));
+        trace.send(0, 1, HubMessage::Pull { round: 1, root: 0, lives: 0 });
+        if answered {
+            trace.receive(0, 1, same(1));
+        }
+
+        trace.send(0, 2, grant(1, 2, Some(Act::Run)));
+        assert_eq!(trace.has_fired("GAP"), fires);
+    }
+}
+
+#[test]
 fn node_starts_no_child_that_a_member_had_stopped_when_they_met() {
     for (met, fires) in [(1, true), (2, false)] {
         let mut trace = Trace::new();
