@@ -181,7 +181,7 @@ impl Placement {
 
     /// Whether this node is the child's home, and has decided to make its own copy active now.
     pub(crate) fn promotes_itself(&self, site: &Site, key: &Key) -> bool {
-        if site.config().redundancy.model() != Model::ActivePassive || !site.may_decide(key) {
+        if site.config().redundancy.model() != Model::ActivePassive || !site.may_decide(key) || site.is_stale(key) {
             return false;
         }
 
