@@ -429,6 +429,8 @@ impl Placement {
         let refuses = |node: &NodeId| record.is_some_and(|it| self.refusal_of_record(site, node, key, it).is_some());
         let is_unfit =
             |node: &NodeId| Some(node) == unable || self.unfit_report_of(site, node, key).is_some() || refuses(node);
+        let is_last_resort =
+            |node: &NodeId| subject.spec.is_some_and(|it| self.is_last_resort(site, node, key, &it.kind));
         let members = site.view.members();
         let failing: Owners<'a> = members
             .keys()
@@ -467,13 +469,16 @@ impl Placement {
 
         nodes.retain(|node| !owners.contains(node));
         let reads = |node: &NodeId| !self.has_unreadable_spec(site, node, key) && !refuses(node);
-        let is_last_resort =
-            |node: &NodeId| subject.spec.is_some_and(|it| self.is_last_resort(site, node, key, &it.kind));
         let mut holders = claims.iter().filter(|claim| claim.holds_child()).peekable();
         let needs_last_resort = !nodes.iter().any(|node| reads(node))
             && !owners.iter().any(|node| reads(node) || is_last_resort(node))
             && holders.peek().is_some()
             && !holders.any(|claim| self.may_stay(site, key, claim));
+        if needs_last_resort && is_custom {
+            // The distribution has not seen the members that refuse the kind.
+            let admits = |node: &NodeId| Some(node) != unable && is_last_resort(node);
+            nodes = site.view.custom_owners_among(subject, admits).into_iter().collect();
+        }
         nodes.retain(|node| if needs_last_resort { is_last_resort(node) } else { reads(node) });
 
         nodes.sort_by_key(|node| {
