@@ -9,7 +9,7 @@ use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Known, Mark, Standing};
 use process_hub_core::spec::Role;
 
-use super::record::{LeaseAnswer, LeaseRule, MIN_PROTOCOL, Process};
+use super::record::{LeaseAnswer, LeaseRule, MIN_PROTOCOL, Node, Process};
 use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
@@ -182,7 +182,7 @@ impl Checks {
 
         // New settings replace the view in the very step that confirms it.
         if !at.node.has_switched {
-            check_round(at, ballot.1);
+            check_round(at, confirmed_view(at.node), ballot.1);
             if at.truth.bounds.tokens {
                 self.check_ballot(at, ballot, began);
             }
@@ -209,8 +209,9 @@ impl Checks {
     /// BALLOT: while a node or disk remembers a lineage, no two views have one ballot in it, and a view's ballot
     /// exceeds that of each other view that was confirmed before its rounds began.
     fn check_ballot(&mut self, at: &CheckContext<'_>, ballot: (u32, u64), began: u64) {
+        let confirmed = confirmed_view(at.node);
         let is_rival = |(other, (view, tick)): &(&(u32, u64), &(u64, u64))| {
-            *view != at.node.view_hash && (**other == ballot || *tick < began)
+            *view != confirmed && (**other == ballot || *tick < began)
         };
         let rival = self
             .ballots
@@ -218,13 +219,23 @@ impl Checks {
             .find(is_rival)
             .map(|(other, _)| other);
         at.check("BALLOT", rival.is_none(), || format!("it confirms {ballot:?} after another view had {rival:?}"));
-        self.ballots.entry(ballot).or_insert((at.node.view_hash, at.record.tick));
+        self.ballots.entry(ballot).or_insert((confirmed, at.record.tick));
+    }
+}
+
+/// The hash of the view that the present step has confirmed. A node may go on to leave in that step, and so install the
+/// same members anew. A view with other members needs their answers, so no step both installs and confirms it.
+fn confirmed_view(node: &Node) -> u64 {
+    if node.view.len() > 1 && node.view == node.view_before() {
+        node.view_hash_before
+    } else {
+        node.view_hash
     }
 }
 
 /// ROUND: a node confirms a view only once each member has answered from within it, in a round that began after all
 /// marks and asked for a ballot above theirs, and a quorum has reported that ballot.
-fn check_round(at: &CheckContext<'_>, ballot: u64) {
+fn check_round(at: &CheckContext<'_>, view: u64, ballot: u64) {
     let node = at.node;
     let record = at.record;
     let others = || {
@@ -235,9 +246,8 @@ fn check_round(at: &CheckContext<'_>, ballot: u64) {
     };
 
     let follows_marks = |answer: &LeaseAnswer| {
-        let precedes = |(mark, tick): &(Mark, u64)| {
-            mark.view == node.view_hash && mark.ballot < ballot && *tick < answer.round.tick
-        };
+        let precedes =
+            |(mark, tick): &(Mark, u64)| mark.view == view && mark.ballot < ballot && *tick < answer.round.tick;
         others().all(|other| other.marks.get(&answer.mark).is_some_and(precedes))
     };
 
