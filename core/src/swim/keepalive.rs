@@ -6,8 +6,8 @@
 //! node always has suspects, and checks all links only if a suspect is silent.
 //!
 //! After the first ping on a link the peer need not send keep-alives, except while it receives hub messages and sends
-//! none: on a slow link a ping would wait behind those messages. An acknowledgement needs neither a ping nor a
-//! keep-alive, because its receiver waits for it, and so notices its loss.
+//! none: on a slow link a ping would wait behind those messages. A short answer needs neither a ping nor a
+//! keep-alive. If that answer is lost, its receiver repeats the question, and then notices the broken link.
 //!
 //! Each end decides for itself, so the two need not agree on the size of the cluster.
 

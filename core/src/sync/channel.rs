@@ -123,7 +123,7 @@ impl Channel {
         }
     }
 
-    /// Assumes that the peer is as slow as most others, until the peer's next acknowledgement. A rising load would
+    /// Assumes that the peer is as slow as most others, until the next round trip is measured. A rising load would
     /// otherwise cause a repeat on every link, before any round trip shows the load.
     pub(crate) fn assume_lag(&mut self, common_lag: Duration) {
         self.round_trip.last = self.round_trip.last.max(common_lag);

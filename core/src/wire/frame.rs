@@ -77,7 +77,7 @@ impl FrameReader {
         let missing = (PREFIX + len)
             .checked_sub(self.buffer.len())
             .filter(|missing| *missing >= least.max(1))?;
-        // Growing copies the bytes that have arrived, so a long frame grows once.
+        // Growing copies the bytes that have arrived, so the buffer grows in long strides.
         let ahead = self.buffer.len().max(least.saturating_mul(16));
         self.buffer.reserve(missing.min(ahead));
         Some((&mut self.buffer).limit(missing))

@@ -281,7 +281,7 @@ impl Hub {
         Ok(codec::decode(&reply?)?)
     }
 
-    /// Sends an encoded message. The ways past a witness and through the driver are boxed, because each remote call
+    /// Sends an encoded message. The ways through a witness and through the driver are boxed, because each remote call
     /// allocates and copies this future.
     pub(crate) async fn send(
         &self,
@@ -293,7 +293,7 @@ impl Hub {
         let kind = options.kind.clone();
         let is_by_name = matches!(to, Target::Child(_));
         let reply = match self.witness() {
-            Some(witness) => Box::pin(self.transmit_past(&**witness, to, payload, options, ticket)).await?,
+            Some(witness) => Box::pin(self.transmit_witnessed(&**witness, to, payload, options, ticket)).await?,
             None => self.transmit(to, payload, options, ticket).await?,
         };
 
@@ -319,7 +319,7 @@ impl Hub {
     }
 
     /// Lets the witness of a simulation carry a message.
-    async fn transmit_past(
+    async fn transmit_witnessed(
         &self,
         witness: &dyn Witness,
         to: Target,

@@ -148,7 +148,7 @@ impl NodeState {
         }
     }
 
-    /// GAP: a stale home grants nothing. An acknowledgement leaves behind all earlier changes, so a grant that follows
+    /// GAP: a stale home grants nothing. An acknowledgement never overtakes earlier changes, so a grant that follows
     /// the acknowledgement of a new stream was decided during the gap.
     fn check_grant(&mut self, at: &CheckContext<'_>, grant: &WireGrant) {
         if grant.number <= self.last_grant_number {
