@@ -27,7 +27,7 @@ fn ack() -> Message {
 }
 
 /// The pings and keep-alives for the peer, from one keep-alive tick at this time.
-fn signs_of_life(detector: &mut FailureDetector, millis: u64) -> Vec<Message> {
+fn keepalives(detector: &mut FailureDetector, millis: u64) -> Vec<Message> {
     let mut facts = Vec::new();
     detector.now = at(millis);
     detector.keepalive_tick(&mut facts);
@@ -47,7 +47,7 @@ fn at_rest() -> FailureDetector {
         detector.link(at(0), link_knowing_boot(node, 1, &addr, None), &mut Vec::new());
     }
 
-    assert_eq!(signs_of_life(&mut detector, 0), [Message::Ping]);
+    assert_eq!(keepalives(&mut detector, 0), [Message::Ping]);
     detector.frame_received(at(0), &peer(), &Message::Ping);
     detector.answer_ping(&peer(), &mut Vec::new());
     detector
@@ -64,7 +64,7 @@ fn only_an_unanswered_message_is_owed_a_keepalive() {
         }
 
         let expected = Vec::from_iter(is_owed.then_some(Message::Keepalive));
-        assert_eq!(signs_of_life(&mut detector, 500), expected, "{received:?}, {answer:?}");
+        assert_eq!(keepalives(&mut detector, 500), expected, "{received:?}, {answer:?}");
     }
 }
 
@@ -73,6 +73,6 @@ fn only_a_message_that_expects_an_answer_leads_to_a_ping() {
     for (sent, pings) in [(batch(), true), (ack(), false)] {
         let mut detector = at_rest();
         detector.frame_sent(at(1), &peer(), &sent);
-        assert_eq!(signs_of_life(&mut detector, 500), Vec::from_iter(pings.then_some(Message::Ping)), "{sent:?}");
+        assert_eq!(keepalives(&mut detector, 500), Vec::from_iter(pings.then_some(Message::Ping)), "{sent:?}");
     }
 }
