@@ -27,7 +27,7 @@ pub enum FrameError {
 }
 
 /// Reassembles frames from a byte stream that arrives in arbitrary pieces. It buffers only bytes that have arrived: the
-/// claimed length of a frame allocates nothing.
+/// claimed length of a frame allocates nothing, except through [`FrameReader::rest_of_frame`].
 #[derive(Debug)]
 pub struct FrameReader {
     buffer: BytesMut,
