@@ -70,8 +70,8 @@ impl NodeConfig {
     }
 }
 
-/// The timing of failure detection. The defaults suit ten nodes on one network: all nodes detect a killed process in
-/// half a second, a silent machine in four seconds, and a healed partition in five.
+/// The timing of failure detection. The defaults suit ten nodes on one network. The manual's page on performance says
+/// how soon those nodes notice each fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipConfig {
     /// The interval between probes, each of which checks that one member is alive. Raising it suits slow networks, but
