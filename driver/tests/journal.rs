@@ -28,6 +28,10 @@ mod moody {
 
     pub(super) static MAY: AtomicBool = AtomicBool::new(true);
 
+    #[derive(Debug, thiserror::Error)]
+    #[error("not in the mood")]
+    struct Refusal(#[source] std::io::Error);
+
     #[derive(Debug)]
     pub(super) struct Flaky;
 
@@ -41,7 +45,7 @@ mod moody {
             if MAY.load(Ordering::Relaxed) {
                 Ok(Flaky)
             } else {
-                Err(ChildError::new("not in the mood"))
+                Err(Refusal(std::io::Error::other("no coffee")).into())
             }
         }
 
@@ -52,7 +56,7 @@ mod moody {
 }
 
 /// The child's first start succeeds, so the hub keeps trying to run it, but every restart then fails. The failures are
-/// logged at growing intervals, and the recovery is logged once.
+/// logged with their causes at growing intervals, and the recovery is logged once.
 #[tokio::test(start_paused = true)]
 async fn restart_failures_and_recovery_are_logged() {
     use std::sync::atomic::Ordering::Relaxed;
@@ -77,13 +81,13 @@ async fn restart_failures_and_recovery_are_logged() {
     assert!((2..=5).contains(&lines.len()), "{lines:#?}");
     assert!(lines[0].starts_with("WARN"), "{lines:#?}");
 
-    for part in ["hub=demo", "id=m", "kind=\"moody\"", "reason=\"not in the mood\""] {
+    for part in ["hub=demo", "id=m", "kind=\"moody\"", "reason=\"not in the mood: no coffee\""] {
         assert!(lines[0].contains(part), "{part} is not in {:?}", lines[0]);
     }
 
     for hub in &hubs {
         let why = hub.operator().explain(&id("m")).await.unwrap();
-        let failed = Obstacle::Failed { node: at.clone(), reason: "not in the mood".into() };
+        let failed = Obstacle::Failed { node: at.clone(), reason: "not in the mood: no coffee".into() };
         assert!(why.obstacles.contains(&failed), "{:?} knows of {:?}", hub.member(), why.obstacles);
     }
 

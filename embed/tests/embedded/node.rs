@@ -15,7 +15,11 @@ use crate::fuzz::{Memory, Wire, setup};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// Children that count their messages. A child fails to handle an empty message.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot count")]
+struct Uncountable(#[source] BoxError);
+
+/// Children that count their messages. A child fails to handle an empty message, and cannot start with arguments.
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) is_busy: bool,
@@ -26,12 +30,15 @@ pub(crate) struct Counters {
 impl Children for Counters {
     type Child = u8;
 
-    fn start(&mut self, _: &Instance) -> Result<u8, BoxError> {
+    fn start(&mut self, instance: &Instance) -> Result<u8, BoxError> {
+        if !instance.spec.args.is_empty() {
+            return Err(Uncountable("unexpected arguments".into()).into());
+        }
         Ok(0)
     }
 
     fn handle(&mut self, count: &mut u8, message: &[u8]) -> Result<Vec<u8>, BoxError> {
-        message.first().ok_or("an empty message")?;
+        message.first().ok_or_else(|| Uncountable("an empty message".into()))?;
         *count += 1;
         Ok(vec![*count])
     }
@@ -200,7 +207,8 @@ fn failed_child_leaves_its_mailbox_to_the_next_instance() {
 fn error_of_a_child_and_unknown_service_reach_the_caller() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     let call = game.0.call(id("a"), "", MINUTE);
-    assert_eq!(game.pump(), [(call, Reply::Call(Err(CallError::Failed(id("a"), "an empty message".into()))))]);
+    let failed = CallError::Failed(id("a"), "cannot count: an empty message".into());
+    assert_eq!(game.pump(), [(call, Reply::Call(Err(failed)))]);
 
     let hub = game.0.hub().unwrap().config().id.clone();
     let node = game.0.node().member().node.clone();
@@ -209,6 +217,17 @@ fn error_of_a_child_and_unknown_service_reach_the_caller() {
     assert!(
         matches!(&game.pump()[..], [(_, Reply::Call(Err(CallError::Failed(_, why))))] if why.contains("no such service"))
     );
+}
+
+#[test]
+fn failed_start_reaches_the_caller_with_its_cause() {
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    let spec = ChildSpec::new(id("c"), Kind::new("counter").unwrap(), [1]);
+    game.0.call_or_start(spec, "x", MINUTE);
+
+    let answers = Vec::from_iter((0..10).flat_map(|_| game.pump()));
+    let [(_, Reply::GetOrStart(Err(why)))] = &answers[..] else { panic!("{answers:?}") };
+    assert!(why.to_string().contains("cannot count: unexpected arguments"), "{why}");
 }
 
 #[test]

@@ -1,8 +1,11 @@
 //! An error keeps its chain of causes on each way out of a user's code.
 
 use std::error::Error;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::{fmt, io};
 
+use process_hub::admin::Admin;
 use process_hub::core::ExitReason;
 use process_hub::durable::ActivityError;
 use process_hub::prelude::*;
@@ -113,6 +116,34 @@ async fn callers_get_the_causes() {
     let account = hub.get_or_start::<Account>("b", ()).await.unwrap();
     let error = account.later().await.unwrap_err();
     assert!(error.to_string().contains(CHAIN), "{error}");
+}
+
+/// Returns the whole answer to a request about the children of the hub `bank`.
+fn post(admin: SocketAddr, route: &str, body: &str) -> String {
+    let head = format!("POST /v1/hubs/bank/children{route} HTTP/1.1\r\nhost: {admin}\r\nconnection: close");
+    let content = format!("content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let mut stream = TcpStream::connect(admin).unwrap();
+    stream.write_all(format!("{head}\r\n{content}").as_bytes()).unwrap();
+
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).unwrap();
+    answer
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_admin_api_answers_with_the_causes() {
+    let node = Node::builder("n1").start().await.unwrap();
+    let builder = node.hub(HubConfig::new("bank".parse().unwrap()));
+    let _hub = builder.child::<Own>().child::<Account>().start().await.unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let admin = listener.local_addr().unwrap();
+    let _server = Admin::new(node.clone()).serve(listener).unwrap();
+
+    let answer = post(admin, "", r#"{"children":[{"id":"a","kind":"own"},{"id":"b","kind":"account"}]}"#);
+    assert!(answer.contains(CHAIN), "{answer}");
+
+    let answer = post(admin, "/b/call", r#""later""#);
+    assert!(answer.contains(CHAIN), "{answer}");
 }
 
 #[test]
