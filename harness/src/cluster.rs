@@ -45,7 +45,7 @@ impl UnwindSafe for Cluster {}
 impl RefUnwindSafe for Cluster {}
 
 impl Cluster {
-    /// Starts `size` nodes without a [`Simulation`](crate::Simulation), and waits until each node sees all the others
+    /// Starts `size` nodes without a `Simulation`, and waits until each node sees all the others
     /// as members.
     pub async fn on(platform: Arc<dyn Platform>, seed: u64, size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         let cluster = Self::boot(
@@ -122,7 +122,7 @@ impl Cluster {
         self.latest_incarnation(index).hub
     }
 
-    /// Like [`Cluster::hub`], for any hub of a [service](crate::Simulation::service).
+    /// Like [`Cluster::hub`], for any hub of a `Simulation::service`.
     ///
     /// # Panics
     /// When the service has opened no hub of this name on the machine.
@@ -227,7 +227,7 @@ impl Cluster {
     /// Waits until `done` returns true.
     ///
     /// # Panics
-    /// When `done` is still false after two simulated minutes, or the [`wait_limit`](crate::Simulation::wait_limit). The
+    /// When `done` is still false after two simulated minutes, or after `Simulation::wait_limit`. The
     /// panic message includes `description`.
     pub async fn until(&self, description: &str, done: impl FnMut() -> bool) {
         self.until_within(self.plan.wait_limit.unwrap_or(WAIT_TIMEOUT), description, done)
@@ -258,7 +258,7 @@ impl Cluster {
     ///
     /// # Panics
     /// When `done` is still false ten simulated minutes after the faults, or after the
-    /// [`wait_limit`](crate::Simulation::wait_limit). The panic message includes `description`.
+    /// `Simulation::wait_limit`. The panic message includes `description`.
     pub async fn until_async(&self, description: &str, mut done: impl AsyncFnMut() -> bool) {
         self.faults_over().await;
         #[cfg(feature = "durable")]

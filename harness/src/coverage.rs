@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::world::{World, lock};
 
-/// A situation that a simulation can [require](crate::Simulation::require). Apart from marks, only those count that
+/// A situation that `Simulation::require` can ask for. Apart from marks, only those count that
 /// occur after the scenario has begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]

@@ -47,7 +47,7 @@ pub enum Promise {
     InboxInOrder,
     /// The hub keeps each guarantee whose conditions the run meets. The message begins with the name of the check.
     Guarantees,
-    /// Some seed reaches each situation that the test [requires](crate::Simulation::require). No single run is at fault,
+    /// Some seed reaches each situation that `Simulation::require` names. No single run is at fault,
     /// so the failure has no story and no case.
     Reached,
 }
@@ -113,10 +113,10 @@ pub struct Failure {
     /// excerpt.
     pub story: Vec<String>,
     /// The text that identifies this run. To repeat the run, set `SIM_CASE` to it or pass it to
-    /// [`Simulation::case`](crate::Simulation::case).
+    /// `Simulation::case`.
     pub case: String,
     /// The path of the run's HTML page, or why it could not be written. `None` without
-    /// [`Simulation::record`](crate::Simulation::record).
+    /// `Simulation::record`.
     pub page: Option<Result<PathBuf, String>>,
     /// The checks from outside that have judged the run: see [`Cluster::checks`](crate::Cluster::checks).
     pub checks: Vec<&'static str>,

@@ -49,9 +49,9 @@ pub enum Fault {
     Cordon,
     /// An operator moves a child.
     Migration,
-    /// A node leaves and restarts with other settings: see [`Simulation::reconfigure`](crate::Simulation::reconfigure).
+    /// A node leaves and restarts with other settings: see `Simulation::reconfigure`.
     Settings,
-    /// A node leaves and restarts with the next version: see [`Simulation::upgrade`](crate::Simulation::upgrade).
+    /// A node leaves and restarts with the next version: see `Simulation::upgrade`.
     Upgrade,
     /// The store of durable children refuses all requests.
     StoreDown,
@@ -69,7 +69,7 @@ pub enum Fault {
     /// An operator moves the durable children to another store, once in a run and preferably during a partition. After the
     /// last fault, each node restarts on that store. Calls wait meanwhile, and none may be lost.
     Move,
-    /// The link between a node and a [host](crate::Simulation::host) is cut.
+    /// The link between a node and a `Simulation::host` is cut.
     HostCut,
     /// The packets between a host and the nodes are delayed by up to half a second.
     HostSlow,

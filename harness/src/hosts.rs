@@ -37,7 +37,7 @@ impl HostSpec {
     }
 }
 
-/// One process of a host outside the cluster: see [`Simulation::host`](crate::Simulation::host). Cheap to clone.
+/// One process of a host outside the cluster: see `Simulation::host`. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Host(Process);
 
@@ -227,7 +227,7 @@ impl fmt::Debug for HostMachine {
     }
 }
 
-/// Faults of [hosts](crate::Simulation::host). These methods panic when no host has the name.
+/// Faults of the hosts of `Simulation::host`. These methods panic when no host has the name.
 impl Cluster {
     /// Closes the connections of a host, and runs its program from the beginning.
     pub fn restart_host(&self, host: &str) {

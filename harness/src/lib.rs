@@ -71,4 +71,5 @@ pub use hosts::Host;
 pub use machine::Machine;
 pub use notes::note;
 pub use seeds::{seed, seeds};
+// Users see `Simulation` only as an alias, so a link to it from another item would be dead in their reference.
 pub use simulation::{Ran, Simulation};

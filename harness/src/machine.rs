@@ -107,7 +107,7 @@ pub(crate) struct Release {
     pub(crate) uses_new_store: bool,
 }
 
-/// A simulated machine. It is passed to the callback of [`Simulation::resources`](crate::Simulation::resources).
+/// A simulated machine. It is passed to the callback of `Simulation::resources`.
 pub struct Machine {
     world: Arc<World>,
     index: usize,

@@ -25,7 +25,7 @@ pub(crate) type Owner = Arc<(HubId, ChildId)>;
 /// Adds a line to the events in this run's failure report: `note(format_args!("stores {id}"))`. The scenario, a child
 /// or a fake service may call this. If the caller is a task of a child, a node or a host, the line begins with that name.
 ///
-/// The text is formatted only when a failed run is repeated for its report. Outside a [`Simulation`](crate::Simulation)
+/// The text is formatted only when a failed run is repeated for its report. Outside a `Simulation`
 /// this does nothing, so ordinary tests can use the same fake services.
 pub fn note(text: impl Display) {
     let Some(world) = world().filter(|world| world.keeps_events) else { return };

@@ -77,7 +77,7 @@ impl<S: Simulator> Simulation<S> {
         Self::new(one_hub(kinds))
     }
 
-    /// Like [`Simulation::of`], but whenever a node boots, `open` opens its hubs. Pass the function that your `main`
+    /// Like `Simulation::of`, but whenever a node boots, `open` opens its hubs. Pass the function that your `main`
     /// calls. Its result is kept while the node runs, and its error fails the run.
     pub fn service<T: Send + 'static, E: fmt::Display, F>(
         open: impl Fn(NodeHandle) -> F + Send + Sync + 'static,
@@ -233,7 +233,7 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// [`Simulation::upgrade`] for a [service](Simulation::service): `open` opens the hubs of the next version.
+    /// `Simulation::upgrade` for a `Simulation::service`: `open` opens the hubs of the next version.
     pub fn upgrade_service<T: Send + 'static, E: fmt::Display, F>(
         mut self,
         open: impl Fn(NodeHandle) -> F + Send + Sync + 'static,
@@ -254,7 +254,7 @@ impl<S: Simulator> Simulation<S> {
     }
 
     /// Whether nodes save the declared children on disks that survive crashes. Default: only with
-    /// [`Simulation::faults`].
+    /// `Simulation::faults`.
     pub fn disks(mut self, disks: bool) -> Self {
         self.search.disks = Some(disks);
         self
@@ -331,7 +331,7 @@ impl<S: Simulator> Simulation<S> {
     ///
     /// # Panics
     /// At the first seed that breaks a [`Promise`], after printing the report. Also panics in the same cases as
-    /// [`Simulation::try_run`].
+    /// `Simulation::try_run`.
     pub fn run<F>(self, scenario: impl Fn(Arc<Cluster>) -> F + Send + Sync + 'static) -> Ran
     where
         F: Future<Output = ()> + 'static,
@@ -344,7 +344,7 @@ impl<S: Simulator> Simulation<S> {
             })
     }
 
-    /// Like [`Simulation::run`], but returns the failure, and prints no story.
+    /// Like `Simulation::run`, but returns the failure, and prints no story.
     ///
     /// # Errors
     /// At the first seed that breaks a [`Promise`]. If many events remain after shrinking, the next seed with the same

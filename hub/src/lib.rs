@@ -55,6 +55,7 @@ pub mod client {
 
 /// Tests your children in a [simulated cluster](turmoil::Simulation), under crashes and partitions. Needs the feature
 /// `turmoil`, which belongs in `[dev-dependencies]`. `turmoil-ordinary` leaves durable children out.
+///
 #[doc = include_str!("simulation.md")]
 #[cfg(feature = "turmoil-ordinary")]
 pub mod turmoil {

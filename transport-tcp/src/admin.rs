@@ -1,4 +1,4 @@
-//! The admin API over HTTP, re-exported from [`process_hub_admin`]. Start with [`Admin`].
+//! The admin API over HTTP, re-exported from `process_hub_admin`. Start with [`Admin`].
 
 pub use process_hub_admin::{Admin, AdminError, AdminServer, Probes};
 // Keep these re-exports: they were never documented, but existing programs may use them.

@@ -45,7 +45,7 @@ impl<E> Clone for Update<E> {
     }
 }
 
-/// The events of one child, as a [`Stream`]: see [`Publisher`](crate::Publisher). It follows the child through moves,
+/// The events of one child, as a `Stream`: see [`Publisher`](crate::Publisher). It follows the child through moves,
 /// restarts and sleep, and ends when this node leaves the hub.
 ///
 /// A subscriber that falls behind by more than 4,096 events or 4 MiB gets an `Update::Gap`, and delays no one else. An

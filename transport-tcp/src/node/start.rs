@@ -25,6 +25,9 @@ impl NodeBuilder {
     ///
     /// # Errors
     /// See [`StartError`]; nothing is left running then.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime with timers and I/O. The handles of the started node work on any executor.
     pub async fn start(self) -> Result<NodeHandle, StartError> {
         self.start_boxed().await
     }

@@ -27,7 +27,7 @@ enum Received {
     End(Result<(), StreamError>),
 }
 
-/// The items of a streamed reply, as a [`Stream`]. Each arrives once and in order, and an incomplete stream ends with
+/// The items of a streamed reply, as a `Stream`. Each arrives once and in order, and an incomplete stream ends with
 /// an error. Dropping it cancels the child's work.
 #[must_use = "dropping the stream cancels it"]
 pub struct ReplyStream<T> {
