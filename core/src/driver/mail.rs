@@ -179,7 +179,7 @@ pub enum DropCause {
     #[error("the child's next node cannot take its timers or watches: use protocol 8, and no embedded node for timers")]
     Unsupported,
     /// Named timers were pending in an instance that ended without a handover, or whose state was merged.
-    #[error("named timers ended with their instance: give the hub's migration handover, and use a quorum")]
+    #[error("named timers ended with their instance: keep a node up, give the hub handover, and use a quorum")]
     Timer,
     /// Watches or subscriptions ended although their child goes on. Each counts as one message.
     #[error(

@@ -147,7 +147,8 @@ impl Ledger {
             let text = if self.unplaced_for_good > 0 {
                 "children have ended with this node for good: other nodes are up, and none took them"
             } else {
-                "the leave has lost work: give the leave more time than the longest callback, start and transfer need"
+                "the leave has lost work: keep a node up that takes its children, and give the leave more time than \
+                 the longest callback, start and transfer need"
             };
             tracing::error!(%hub, children, states, casts, callbacks, tasks, "{text}");
         } else if self.unplaced > 0 {

@@ -29,7 +29,7 @@ const FULL_FINDING_TTL: Duration = Duration::from_secs(120);
 
 const DROPPED_FINDING_TTL: Duration = Duration::from_secs(3_600);
 
-const HANDOVER_HINT: &str = "give all nodes --handover, or `Migration::with_handover` in their configuration";
+const HANDOVER_HINT: &str = "start all nodes with `NodeBuilder::run`, with `Migration::with_handover` in their configuration, or with --handover";
 
 /// Kinds are keyed by their positions, so their number bounds these tables.
 #[derive(Debug, Default)]
