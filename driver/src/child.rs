@@ -300,7 +300,7 @@ pub enum StopCause {
     Failed(ChildError),
 }
 
-/// A child's failure, as text. The `?` operator converts any error into a `ChildError`, with its chain of causes:
+/// A child's failure, as text. The `?` operator converts an error into a `ChildError`, with its chain of causes:
 ///
 /// ```
 /// # use process_hub::ChildError;

@@ -198,7 +198,8 @@ impl<C: Child> Context<C> {
 /// # Timers of one instance
 impl<C: Child> Context<C> {
     /// Sends `message` to this instance after `span`. The timer ends with the instance: for a deadline that survives a
-    /// move, use [`Context::set_timer`].
+    /// move, use [`Context::set_timer`]. Every instance runs `start`, so a timer that `start` sets in this way begins
+    /// again after each move, even if it has already fired.
     pub fn send_after(&mut self, span: Duration, message: C::Message) -> TimerKey {
         let now = self.now();
         self.timers().once(now, span, Event::Message(message))

@@ -26,6 +26,8 @@ pub trait Probed: Send + Sync + 'static {
 
 /// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does. `NodeBuilder::run` calls
 /// this for you. Call it yourself to set the leave's timeout, or to fail a readiness probe first.
+/// **Unlike `run`, this function turns no handover on.** Give each hub
+/// [`Migration::with_handover`](crate::Migration::with_handover), or the children lose their states as they move.
 ///
 /// The node moves its children to other nodes. While a quorum needs the node, or no other node can take its children,
 /// it keeps serving, for up to two thirds of the timeout. After that time, or at a second signal, it leaves anyway, and
@@ -43,8 +45,7 @@ pub trait Probed: Send + Sync + 'static {
 /// ```
 ///
 /// This function installs the signal handlers at once, and the returned value remembers any signal that arrives before
-/// the value is awaited. So a server can finish its open requests first: call this function, run the server until
-/// [`Signals::next`] completes, and then await the returned value.
+/// the value is awaited. So a program can finish its own work first, and then await the returned value.
 ///
 /// # Panics
 /// Panics in the same cases as [`Signals::new`].
