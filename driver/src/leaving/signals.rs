@@ -61,7 +61,8 @@ impl Signals {
 
     /// Waits for a signal that can force an immediate stop. SIGHUP is excluded because it arrives as a duplicate: both
     /// the shell and the kernel send it when a terminal closes, and service managers send it after SIGTERM.
-    pub(super) async fn urgent(&mut self) -> &'static str {
+    #[doc(hidden)]
+    pub async fn urgent(&mut self) -> &'static str {
         first_of([(&mut self.interrupt, "interrupt"), (&mut self.terminate, "SIGTERM")]).await
     }
 }
@@ -119,7 +120,8 @@ impl Signals {
     }
 
     /// Equivalent to `next`, since this platform has no SIGHUP.
-    pub(super) async fn urgent(&mut self) -> &'static str {
+    #[doc(hidden)]
+    pub async fn urgent(&mut self) -> &'static str {
         self.next().await
     }
 }

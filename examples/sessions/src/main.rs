@@ -4,14 +4,16 @@
 mod session;
 mod store;
 
+use std::time::Duration;
+
 use anyhow::{Context as _, bail};
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use process_hub::{Hub, HubConfig, MessageFor, Migration};
+use process_hub::{Hub, HubConfig, MessageFor, Migration, NodeHandle};
 use process_hub_tcp::admin::Admin;
-use process_hub_tcp::{Node, Signals, leave_on_signal};
+use process_hub_tcp::{Node, Signals};
 use tokio::net::TcpListener;
 
 use crate::session::{GetStatus, Invite, Post, Session};
@@ -28,30 +30,34 @@ async fn main() -> anyhow::Result<()> {
 
     let store = Store::open(database).with_context(|| format!("cannot open {database}"))?;
 
-    // The server must finish its requests before the leave, so this program takes the parts of `NodeBuilder::run`.
-    let node = Node::builder(name).listen(listen).join(join).start().await?;
-
-    // A handover spends at most half of this timeout on `Session::REPLY_GRACE`.
-    let migration = "hot:state_query_timeout=10s".parse::<Migration>()?.with_handover();
-    let config = HubConfig { migration, ..HubConfig::new("sessions".parse()?) };
-    let hub = node.hub(config).resource(store).child::<Session>().start().await?;
-
+    // The open HTTP requests need the node, so the server gets time to finish them before the node leaves.
     let mut signals = Signals::new();
-    let leave = leave_on_signal(&node);
-    Admin::new(node.clone()).serve(bind(admin).await?)?;
-    hub.ready().await?;
+    let terminated = async move { _ = signals.next().await };
+    let builder = Node::builder(name)
+        .listen(listen)
+        .join(join)
+        .service_grace(Duration::from_secs(10));
 
-    let app = Router::new()
+    let service = async |node: NodeHandle| {
+        // A handover spends at most half of this timeout on `Session::REPLY_GRACE`.
+        let migration = "hot:state_query_timeout=10s".parse::<Migration>()?;
+        let config = HubConfig { migration, ..HubConfig::new("sessions".parse()?) };
+        let hub = node.hub(config).resource(store).child::<Session>().start().await?;
+        Admin::new(node).serve(bind(admin).await?)?;
+        hub.ready().await?;
+
+        let server = axum::serve(bind(http).await?, router(hub));
+        Ok(server.with_graceful_shutdown(terminated).await?)
+    };
+    builder.run(service).await
+}
+
+fn router(hub: Hub) -> Router {
+    Router::new()
         .route("/sessions/{id}", get(|hub, id| ask(hub, id, GetStatus)))
         .route("/sessions/{id}/lines", post(|hub, id, text| ask(hub, id, Post(text))))
         .route("/sessions/{id}/invitations", post(|hub, id, guest| ask(hub, id, Invite(guest))))
-        .with_state(hub);
-
-    // Finish the open HTTP requests before the node leaves the cluster, because they need the node.
-    let terminated = async move { _ = signals.next().await };
-    let listener = bind(http).await?;
-    axum::serve(listener, app).with_graceful_shutdown(terminated).await?;
-    Ok(leave.await?)
+        .with_state(hub)
 }
 
 async fn bind(address: &str) -> anyhow::Result<TcpListener> {

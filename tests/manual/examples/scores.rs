@@ -56,6 +56,9 @@ async fn serve(node: NodeHandle) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    // The node reports slips and losses in its log.
+    tracing_subscriber::fmt().with_env_filter("warn").init();
+
     // The arguments are the node's name, its port, and the addresses of other nodes.
     let mut args = std::env::args().skip(1);
     let name = args.next().unwrap_or("n1".to_owned());

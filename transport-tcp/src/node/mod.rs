@@ -70,6 +70,8 @@ impl Node {
             data: None,
             busy_poll: Duration::ZERO,
             handover: false,
+            #[cfg(feature = "leave-on-signal")]
+            service_grace: Duration::ZERO,
         }
     }
 }
@@ -100,6 +102,8 @@ pub struct NodeBuilder {
     data: Option<Data>,
     busy_poll: Duration,
     handover: bool,
+    #[cfg(feature = "leave-on-signal")]
+    service_grace: Duration,
 }
 
 // A custom store or sink would take these away from every builder. The builder never calls either before it is consumed.
@@ -137,8 +141,8 @@ impl NodeBuilder {
     /// them forever, so none has to be up. A host name may stand for several nodes, including this one: the node
     /// resolves it repeatedly and finds all of them.
     ///
-    /// A node with a fixed port and no join addresses may be known to peers from before a restart. So it waits up to
-    /// three seconds for them to connect before it starts any child, unless a hub's configuration sets
+    /// A node that has join addresses or a fixed port may belong to a running cluster. So it looks for a ready member
+    /// for up to three seconds before it starts any child, unless a hub's configuration sets
     /// [`first_start`](process_hub_core::config::HubConfig::first_start).
     pub fn join<A: Into<String>>(mut self, addrs: impl IntoIterator<Item = A>) -> Self {
         for addrs in addrs {
@@ -267,6 +271,38 @@ impl NodeBuilder {
     /// during them. It helps only if each of tokio's threads has a core to itself. Default: zero, which turns it off.
     pub fn busy_poll(mut self, window: Duration) -> Self {
         self.busy_poll = window;
+        self
+    }
+
+    /// After a signal, lets the service of [`run`](Self::run) go on for up to `grace`, so that a server can finish its
+    /// open requests. The node leaves when the service returns, when `grace` has passed, or at a second signal. The
+    /// service listens for the signal itself. Your service manager must wait for `grace` plus the leave's 15 s.
+    /// Default: zero, which drops the service at once.
+    ///
+    /// ```no_run
+    /// use process_hub::prelude::*;
+    /// # use process_hub_tcp::{Node, Signals};
+    /// # #[cfg(any())]
+    /// use process_hub::tcp::Signals;
+    /// use std::time::Duration;
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let mut signals = Signals::new(); // first, so that it misses no signal
+    ///     let stop = async move { _ = signals.next().await };
+    ///
+    ///     let builder = Node::builder("n1").service_grace(Duration::from_secs(10));
+    ///     builder.run(async |node| {
+    ///         let hub = node.hub(HubConfig::new("games".parse()?)).start().await?;
+    ///         let app = axum::Router::new().with_state(hub); // with your routes
+    ///         let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
+    ///         Ok(axum::serve(listener, app).with_graceful_shutdown(stop).await?)
+    ///     }).await
+    /// }
+    /// ```
+    #[cfg(feature = "leave-on-signal")]
+    pub fn service_grace(mut self, grace: Duration) -> Self {
+        self.service_grace = grace;
         self
     }
 }

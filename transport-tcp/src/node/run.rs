@@ -1,10 +1,17 @@
 //! A node with all that a deployment needs, from its start to its leave.
 
+use std::io::Write;
+use std::pin::pin;
+use std::time::Duration;
+
 use driver::NodeHandle;
 use driver::leaving::{SignalLeaveError, Signals};
+use tracing::subscriber::NoSubscriber;
 
 use super::NodeBuilder;
 use super::error::StartError;
+
+const LOG: &str = "process_hub_tcp::node";
 
 impl NodeBuilder {
     /// Starts the node, and runs `service` on it, such that children keep their state through a deployment. Make this
@@ -12,10 +19,13 @@ impl NodeBuilder {
     ///
     /// - Each hub that `service` opens gets [handover](driver::Migration::with_handover), unless the hub has replicas.
     ///   A kind moves its state if its macro has the option `handover`.
-    /// - On SIGTERM, SIGHUP or ctrl-c, `service` is dropped at its current `await`. So a server that `service` awaits
-    ///   accepts no further connection, while spawned tasks and other threads go on.
+    /// - On SIGTERM, SIGHUP or ctrl-c, `service` is dropped at its current `await`. Spawned tasks and other threads go
+    ///   on only until the process exits. So give a server a [`service_grace`](Self::service_grace), in which it
+    ///   finishes its open requests.
     /// - After such a signal, or once `service` has returned, the node moves its children away and
     ///   [leaves](crate::leave_on_signal).
+    /// - The node reports slips and losses through `tracing`. If no subscriber is installed yet, `run` says so in one
+    ///   line on standard error.
     ///
     /// ```
     /// use process_hub::prelude::*;
@@ -45,18 +55,66 @@ impl NodeBuilder {
     {
         // First, so that a signal during a slow start is no crash.
         let mut signals = Signals::new();
+        warn_of_missing_log();
         self.handover = true;
+        let grace = self.service_grace;
         let node = self.start().await?;
 
         let (why, served) = tokio::select! {
             biased;
             () = node.closed() => return Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed).into()),
-            signal = signals.next() => (signal, Ok(())),
-            served = service(node.clone()) => ("the service has ended", served),
+            ended = serve(service(node.clone()), &mut signals, grace) => ended,
         };
 
         signals.raise(why);
         let left = signals.leave(&node).await;
         served.and(left.map_err(E::from))
+    }
+}
+
+/// Runs the service until it returns, or until `grace` after a signal. Returns the reason for the leave, and the result.
+async fn serve<E>(
+    service: impl Future<Output = Result<(), E>>,
+    signals: &mut Signals,
+    grace: Duration,
+) -> (&'static str, Result<(), E>) {
+    let mut service = pin!(service);
+    let signal = tokio::select! {
+        biased;
+        signal = signals.next() => signal,
+        served = &mut service => return (reason_for_end(signals).await, served),
+    };
+    if grace.is_zero() {
+        return (signal, Ok(()));
+    }
+
+    let cause = tokio::select! {
+        biased;
+        _ = signals.urgent() => "a second signal has arrived",
+        () = tokio::time::sleep(grace) => "it has not returned within its `service_grace`",
+        served = service => return (signal, served),
+    };
+    tracing::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
+    (signal, Ok(()))
+}
+
+/// A service may see a signal first, and return. That signal must not count as a second one, which hurries the leave.
+async fn reason_for_end(signals: &mut Signals) -> &'static str {
+    tokio::select! {
+        biased;
+        signal = signals.next() => signal,
+        () = std::future::ready(()) => "the service has ended",
+    }
+}
+
+/// Without a log, a forgotten `handover` loses states without a word.
+fn warn_of_missing_log() {
+    if tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
+        // Unlike `eprintln!`, this does not panic if standard error is closed.
+        let _ = writeln!(
+            std::io::stderr(),
+            "process-hub: no log is set up, so this node's warnings are lost: add the crate `tracing-subscriber`, and \
+             call `tracing_subscriber::fmt().init()` before `run`"
+        );
     }
 }

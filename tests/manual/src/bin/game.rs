@@ -32,6 +32,8 @@ async fn play(node: NodeHandle) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
+    tracing_subscriber::fmt().with_writer(std::io::stderr).init(); // the node reports slips and losses here
+
     let args: Vec<String> = std::env::args().collect();
     let [_, name, listen, join] = &args[..] else {
         return Err("give a name, an address to listen at, and an address to join".into());
