@@ -12,9 +12,9 @@ impl Hub {
     /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum, leaves,
     /// or [cannot take the states](NotReady::UndecodableStates) of a kind.
     ///
-    /// A node that finds no other member founds the hub, and is then ready too. So a mistyped address to join, or a
+    /// A node that finds no other member founds the hub, and is then ready too. So a mistyped port to join, or a
     /// mistyped name of the hub, gives a ready cluster of one. To keep such a node unready, set
-    /// [`startup_nodes`](crate::HubBuilder::startup_nodes) to 2, or use a [quorum](crate::Partition).
+    /// [`startup_nodes`](crate::HubBuilder::startup_nodes) to 2, or use a [majority quorum](crate::Partition).
     ///
     /// # Errors
     /// The reason why the node is not ready.

@@ -149,10 +149,10 @@ pub enum SignalLeaveError {
         "{0} callbacks were killed as this node left: raise the timeout that the log names, or shorten the callbacks"
     )]
     CallbacksKilled(u64),
-    /// The node failed before any signal.
+    /// The node failed before its leave began.
     #[error(transparent)]
     Failed(NodeFailure),
-    /// The node ended before any signal: its driver has panicked, or other code has made it leave or shut it down.
+    /// The node ended before this leave: its driver has panicked, or other code has made it leave or shut it down.
     #[error("the node ended by itself: see the log")]
     Closed,
 }

@@ -142,7 +142,7 @@ impl NodeBuilder {
     /// resolves it repeatedly and finds all of them.
     ///
     /// A node that has join addresses or a fixed port may belong to a running cluster. So it looks for a ready member
-    /// for up to three seconds before it starts any child, unless a hub's configuration sets
+    /// before it starts any child, usually for three seconds, unless a hub's configuration sets
     /// [`first_start`](process_hub_core::config::HubConfig::first_start).
     pub fn join<A: Into<String>>(mut self, addrs: impl IntoIterator<Item = A>) -> Self {
         for addrs in addrs {
@@ -275,8 +275,8 @@ impl NodeBuilder {
     }
 
     /// After a signal, lets the service of [`run`](Self::run) go on for up to `grace`, so that a server can finish its
-    /// open requests. The node leaves when the service returns, when `grace` has passed, or at a second signal. The
-    /// service listens for the signal itself. Your service manager must wait for `grace` plus the leave's 15 s.
+    /// open requests. The service listens for the signal itself. An orderly leave begins when the service returns, when
+    /// `grace` has passed, or at a second signal. Add `grace` to the time that your service manager waits for a leave.
     /// Default: zero, which drops the service at once.
     ///
     /// ```no_run
@@ -288,7 +288,7 @@ impl NodeBuilder {
     ///
     /// #[tokio::main]
     /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    ///     let mut signals = Signals::new(); // first, so that it misses no signal
+    ///     let mut signals = Signals::new(); // on Unix, this remembers a signal from here on
     ///     let stop = async move { _ = signals.next().await };
     ///
     ///     let builder = Node::builder("n1").service_grace(Duration::from_secs(10));

@@ -6,12 +6,16 @@ use std::time::Duration;
 
 use driver::NodeHandle;
 use driver::leaving::{SignalLeaveError, Signals};
+use tokio::time::{sleep, timeout};
 use tracing::subscriber::NoSubscriber;
 
 use super::NodeBuilder;
 use super::error::StartError;
 
 const LOG: &str = "process_hub_tcp::node";
+
+/// How much later one listener may learn of a signal than another.
+const SIGNAL_LAG: Duration = Duration::from_millis(100);
 
 impl NodeBuilder {
     /// Starts the node, and runs `service` on it, such that children keep their state through a deployment. Make this
@@ -78,11 +82,20 @@ async fn serve<E>(
     signals: &mut Signals,
     grace: Duration,
 ) -> (&'static str, Result<(), E>) {
+    // A node that was stopped while it started must not join its hubs.
+    if let Ok(signal) = timeout(Duration::ZERO, signals.next()).await {
+        return (signal, Ok(()));
+    }
+
     let mut service = pin!(service);
     let signal = tokio::select! {
         biased;
         signal = signals.next() => signal,
-        served = &mut service => return (reason_for_end(signals).await, served),
+        served = &mut service => {
+            // The service may have seen a signal first. That signal must not count as a second one, which hurries the leave.
+            let signal = timeout(SIGNAL_LAG, signals.next()).await;
+            return (signal.unwrap_or("the service has ended"), served);
+        }
     };
     if grace.is_zero() {
         return (signal, Ok(()));
@@ -91,20 +104,11 @@ async fn serve<E>(
     let cause = tokio::select! {
         biased;
         _ = signals.urgent() => "a second signal has arrived",
-        () = tokio::time::sleep(grace) => "it has not returned within its `service_grace`",
+        () = sleep(grace) => "it has not returned within its `service_grace`",
         served = service => return (signal, served),
     };
     tracing::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
     (signal, Ok(()))
-}
-
-/// A service may see a signal first, and return. That signal must not count as a second one, which hurries the leave.
-async fn reason_for_end(signals: &mut Signals) -> &'static str {
-    tokio::select! {
-        biased;
-        signal = signals.next() => signal,
-        () = std::future::ready(()) => "the service has ended",
-    }
 }
 
 /// Without a log, a forgotten `handover` loses states without a word.
@@ -113,8 +117,8 @@ fn warn_of_missing_log() {
         // Unlike `eprintln!`, this does not panic if standard error is closed.
         let _ = writeln!(
             std::io::stderr(),
-            "process-hub: no log is set up, so this node's warnings are lost: add the crate `tracing-subscriber`, and \
-             call `tracing_subscriber::fmt().init()` before `run`"
+            "process-hub: `tracing` has no subscriber, so this node's warnings may be lost: set one up before `run`, \
+             for example with `tracing_subscriber::fmt().init()`"
         );
     }
 }
