@@ -98,7 +98,12 @@ class Files(unittest.TestCase):
 
     def test_a_new_pod_stays_ready_for_a_while_before_the_next_is_replaced(self) -> None:
         # An upgrade that reuses the values of an older chart has no such key.
-        for values, seconds in [({}, 15), ({"minReadySeconds": None}, 15), ({"minReadySeconds": 0}, 0)]:
+        cases: list[tuple[dict[str, Any], int]] = [
+            ({}, 15),
+            ({"minReadySeconds": None}, 15),
+            ({"minReadySeconds": 0}, 0),
+        ]
+        for values, seconds in cases:
             rendered = render(values, "--show-only=templates/statefulset.yaml")
             self.assertIn(f"\n  minReadySeconds: {seconds}\n", rendered)
 
