@@ -267,7 +267,7 @@ impl Operator<'_> {
         note(format_args!("n{} has left: {left:?}.", machine + 1));
 
         let counted = metrics(&node).await;
-        let lost = node.leave_account().expect("the node has left");
+        let lost = node.leave_account().unwrap();
         let account = Losses {
             states: lost.states(),
             casts: lost.casts(),
