@@ -121,6 +121,20 @@ fn end_other(history: &mut History, end: End) {
     other.has_stopped = true;
 }
 
+/// A new instance of child 1 casts to child 0 in its first `begin_serving`, which then fails. The node counts the cast.
+fn add_failed_start(history: &mut History) {
+    let end = Some((at(1), End::FailedToStart));
+    let failed = Instance { lifetime: span(1, 1), end, has_stopped: true, ..history.instances[1].clone() };
+    history.instances.push(failed);
+    history
+        .callbacks
+        .push(Callback { has_failed: true, ..callback(3, Occasion::Serve, span(1, 1)) });
+
+    let cast = request(Verb::ConfirmedCast, Some(4), 0, span(1, 1), Answer::Done);
+    history.requests.push(Request { handled_at: Vec::new(), ..cast });
+    history.nodes[1].counted.casts = 1;
+}
+
 /// Both children are in handlers that wait for each other.
 fn add_cycle(history: &mut History, verb: Verb) {
     history.callbacks.push(callback(1, Occasion::Message, span(19, 27)));
@@ -153,6 +167,7 @@ const CASES: &[(Topic, Change, Change)] = &[
         },
         |it| leave(it).has_succeeded = false,
     ),
+    (Topic(Accounted, Subject::Casts), add_failed_start, |it| it.requests[2].targets = vec![1]),
     (
         Topic(Accounted, Subject::States),
         |it| it.instances[0].state = Some(Version { instance: 0, messages: 2 }),

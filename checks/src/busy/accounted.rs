@@ -96,7 +96,13 @@ fn is_for_itself(history: &History, cast: &Request) -> bool {
         let mut callbacks = history.callbacks.iter();
         !callbacks.any(|it| it.instance == instance && it.occasion == Occasion::Serve && !it.is_cut)
     };
-    sender.is_some_and(|it| history.instances[it].child == cast.targets[0] && never_served(it))
+
+    // A successor with a state is built again, and keeps its mailbox.
+    let has_failed_for_good = |it: &Instance| matches!(it.end, Some((_, End::FailedToStart))) && it.adopted.is_none();
+    sender.is_some_and(|number| {
+        let instance = &history.instances[number];
+        instance.child == cast.targets[0] && (never_served(number) || has_failed_for_good(instance))
+    })
 }
 
 fn states(history: &History, report: &mut Report) {
