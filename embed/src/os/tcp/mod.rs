@@ -65,6 +65,10 @@ pub struct Tcp {
     buffer: Vec<u8>,
 }
 
+// The stored errors would take these away. They come from the system, and are only passed on.
+impl std::panic::UnwindSafe for Tcp {}
+impl std::panic::RefUnwindSafe for Tcp {}
+
 /// Why reading a connection has stopped.
 #[derive(PartialEq, Eq)]
 enum ReadEnd {
