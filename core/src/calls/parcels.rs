@@ -18,6 +18,7 @@ use super::{Calls, Routes};
 use crate::config::limits;
 use crate::driver::{CallKey, DropCause, QueuedMessage, TraceContext};
 use crate::id::{Kind, Member, Token};
+use crate::peers::peer::Peer;
 use crate::protocol::{CallRef, CallTerms, Form, HubMessage, MailRequest, Phase, RowState, Wait, WireCast};
 use crate::registry::{Key, Row};
 use crate::request::CallError;
@@ -175,7 +176,9 @@ impl Calls {
 
     /// Holds a child's newer messages back until `keeper` has passed on its casts.
     pub(super) fn await_flush(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, key: &Key, keeper: &Member) {
-        if takes_parcels(routes.site, keeper) && !self.is_full(routes) {
+        // A member that this node has dropped is greeted again at once, and may never answer.
+        let is_accepted = routes.site.peers.of(keeper).is_some_and(Peer::is_accepted);
+        if is_accepted && takes_parcels(routes.site, keeper) && !self.is_full(routes) {
             self.with_backlog(key, |_, backlog| backlog.flush_requested());
             self.send_flush(step, key, keeper);
         }
