@@ -22,6 +22,7 @@ fn main() -> ExitCode {
         promise_2fa9f2a::PROGRAMS,
         promise_80cd4601::PROGRAMS,
         promise_cc4e7761::PROGRAMS,
+        promise_6730ebe2::PROGRAMS,
         EXAMPLES,
     ];
     let mut programs = lists.into_iter().flatten();
