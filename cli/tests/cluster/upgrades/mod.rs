@@ -4,7 +4,8 @@
 //!
 //! - `PROGRAM_WITH_PROTOCOL_N`: the last release with protocol version N. Default: the current build, limited with
 //!   `--max-protocol`.
-//! - `UPGRADE_STEPS`: how many of the changes to roll out, or `all`. Default: only the first, the new release.
+//! - `UPGRADE_STEPS`: `all` rolls out every change, and `last` leaves out the releases before the last one. A number
+//!   takes that many of all the changes. Default: only the first, the new release.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -72,13 +73,27 @@ type Step = (&'static str, Release, fn(&[&Node]));
 
 const USUAL: Release = Release::This("");
 
-/// `UPGRADES=last` runs the first five steps, so those are for the last release in `.ci/previous-release`. That release
-/// has this build's protocol until a message changes.
-const STEPS: &[Step] = &[
+/// The steps to and from the last release in `.ci/previous-release`. That release has this build's protocol until a
+/// message changes.
+const LAST_RELEASE: &[Step] = &[
     ("the new release", USUAL, |nodes| {
         speak(nodes, PROTOCOL);
         metadata::changes(nodes);
     }),
+    ("back to protocol 9", Release::Protocol(9), |nodes| {
+        speak(nodes, 9);
+        metadata::changes(nodes);
+    }),
+    ("the new release, limited to protocol 9", Release::This("--max-protocol 9"), |nodes| {
+        speak(nodes, 9);
+        metadata::changes(nodes);
+    }),
+    ("back from the release limited to protocol 9", Release::Protocol(9), |nodes| speak(nodes, 9)),
+    ("from protocol 9 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+];
+
+/// The steps to and from each earlier release.
+const EARLIER_RELEASES: &[Step] = &[
     ("back to protocol 8", Release::Protocol(8), |nodes| speak(nodes, 8)),
     ("the new release, limited to protocol 8", Release::This("--max-protocol 8"), |nodes| {
         speak(nodes, 8);
@@ -105,6 +120,10 @@ const STEPS: &[Step] = &[
     ("from protocol 3 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to the oldest release", Release::Oldest, |_| {}),
     ("from the oldest to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+];
+
+/// The steps that change a setting or a type.
+const SETTINGS_AND_TYPES: &[Step] = &[
     ("another max_restarts", Release::This("--set max_restarts=7"), |_| {}),
     ("back to the usual max_restarts", USUAL, |_| {}),
     ("hot swap", Release::This("--migration hot"), |nodes| follow(nodes, "migration", "hot:handover")),
@@ -127,6 +146,16 @@ const STEPS: &[Step] = &[
         assert_eq!(start_with_bonus(nodes[0], "third"), 5);
     }),
 ];
+
+/// The steps that `UPGRADE_STEPS` selects.
+fn steps() -> Vec<Step> {
+    let all = [LAST_RELEASE, EARLIER_RELEASES, SETTINGS_AND_TYPES].concat();
+    match std::env::var("UPGRADE_STEPS").as_deref().unwrap_or("1") {
+        "all" => all,
+        "last" => [LAST_RELEASE, SETTINGS_AND_TYPES].concat(),
+        count => all[..count.parse().expect("UPGRADE_STEPS must be `all`, `last` or a number")].to_vec(),
+    }
+}
 
 /// Asserts that every node reports this protocol version for every member.
 fn speak(nodes: &[&Node], version: u16) {
@@ -180,13 +209,7 @@ fn changes_roll_out_and_back_under_load() {
     meet(&nodes.each_ref());
     start_counters(&nodes[0], "c", COUNT);
 
-    let count = std::env::var("UPGRADE_STEPS").unwrap_or("1".into());
-    let steps = if count == "all" {
-        STEPS
-    } else {
-        &STEPS[..count.parse::<usize>().unwrap()]
-    };
-    for (description, release, has_taken_effect) in steps {
+    for (description, release, has_taken_effect) in steps() {
         let children = declared(&nodes[0]);
         let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));
 

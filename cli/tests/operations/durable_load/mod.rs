@@ -446,7 +446,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     );
 }
 
-/// The program to upgrade from. `.ci/run upgrades` names each earlier release that has durable children in turn.
+/// The program to upgrade from. `.ci/run all_upgrades` names each earlier release that has durable children in turn.
 fn previous() -> String {
     std::env::var("OLD_PROGRAM").unwrap_or_else(|_| PROGRAM.to_owned())
 }
