@@ -8,7 +8,7 @@ mod child {}
 #[doc = include_str!("../src/durable.md")]
 mod durable {}
 
-/// `UPDATE_GOLDEN=1 .ci/run macros` records the errors again, after a change of ours or of the compiler's.
+/// `.ci/run write_macro_errors` records the errors again, after a change of ours or of the compiler's.
 #[test]
 #[ignore = "long"]
 fn each_mistake_gets_one_error_at_its_line() -> std::io::Result<()> {

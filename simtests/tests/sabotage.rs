@@ -276,5 +276,9 @@ fn the_page_of_oracles_is_this_table() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(path, table()).unwrap_or_else(|error| panic!("{path}: {error}"));
     }
-    assert_eq!(std::fs::read_to_string(path).unwrap_or_default(), table(), "UPDATE_GOLDEN=1 writes it");
+    assert_eq!(
+        std::fs::read_to_string(path).unwrap_or_default(),
+        table(),
+        "`.ci/run write_oracles` writes the page"
+    );
 }

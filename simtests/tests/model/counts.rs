@@ -96,6 +96,6 @@ pub(crate) fn compare(target: &str, name: &str, count: usize) {
         counts.get(name),
         Some(&count),
         "{name}: another number of states. If what can happen was meant to change, look at the difference and run \
-         UPDATE_GOLDEN=1 cargo test -p process-hub-simtests --test {target}"
+         .ci/run write_state_counts"
     );
 }

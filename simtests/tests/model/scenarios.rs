@@ -1,7 +1,7 @@
 //! The scenarios to explore.
 //!
 //! `counts.txt` records each scenario's number of states, so any change in the core's behaviour shows there. After an
-//! intended change, `UPDATE_GOLDEN=1 cargo test -p process-hub-simtests --test model` rewrites the file.
+//! intended change, `.ci/run write_state_counts` rewrites the file.
 //! Without `SIM_LONG=1`, only the small scenarios are explored completely.
 //! `MODEL=large` explores the larger spaces of the nightly run instead.
 

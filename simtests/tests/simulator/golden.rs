@@ -19,8 +19,7 @@ fn traces_match_the_fixture() {
         .collect();
     assert!(
         changed.is_empty(),
-        "these runs have changed:\n{}\nIf the change is intended, write the fixture again:\n\
-         UPDATE_GOLDEN=1 cargo test -p process-hub-simtests traces_match_the_fixture",
+        "these runs have changed:\n{}\nIf the change is intended, write the fixture again: .ci/run write_traces",
         changed.join("\n")
     );
     assert_eq!(FIXTURE.lines().count() as u64, GOLDEN_SEEDS * Profile::ALL.len() as u64);
