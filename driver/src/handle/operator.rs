@@ -23,7 +23,9 @@ impl Hub {
 /// Controls and explains where the children of a hub run. Returned by [`Hub::operator`].
 ///
 /// The methods that cordon (close to new children), drain, or set a weight or labels apply to this node. Their effect
-/// lasts until it is undone or the node ends. The other methods apply to the whole hub and work on any of its nodes.
+/// lasts until it is undone. A restart undoes it only if the node has no data directory. The other methods apply to the
+/// whole hub and work on any of its nodes.
+///
 /// Dropping a future after it was polled cancels the wait, never the operation. Each method documents the errors after
 /// which nothing has changed.
 #[derive(Clone, Copy, Debug)]
