@@ -38,6 +38,7 @@ pub enum HubEvent {
 }
 
 /// A receiver of the [`HubEvent`]s that occur after its creation. It is also a `Stream`.
+#[cfg_attr(not(doctest), doc = include_str!("./examples/events.md"))]
 #[derive(Debug)]
 pub struct Events {
     events: broadcast::Receiver<HubEvent>,

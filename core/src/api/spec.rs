@@ -204,6 +204,8 @@ impl<'de> Deserialize<'de> for Labels {
 }
 
 /// Describes how to start a child: a registered kind and its arguments.
+// The example needs the macros and TCP, so the package `manual` runs it.
+#[cfg_attr(not(doctest), doc = include_str!("child_spec.md"))]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ChildSpec {
     /// The child's name, unique in its hub.

@@ -451,6 +451,21 @@ impl Synchronization {
 }
 
 /// The behaviour of a hub during a network partition.
+///
+/// # Example
+///
+/// By default both sides of a partition serve, so a child can run twice. In this hub of three nodes, only a side with
+/// two of them serves.
+///
+/// ```
+/// # use process_hub_core::config::{HubConfig, Partition};
+/// let mut config = HubConfig::new("games".parse()?);
+/// assert_eq!(config.partition, Partition::Divergence);
+///
+/// config.set("partition", "majority:3")?;
+/// assert_eq!(config.partition, Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true });
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Partition {

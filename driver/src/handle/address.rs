@@ -14,6 +14,7 @@ use crate::{CallError, CallRefusal, Child, ChildRef, Context, Hub};
 ///
 /// An address names the hub, the child, and the instance of [`ChildRef::with_pid`]. The handle's other settings stay
 /// behind.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/child_address.md"))]
 #[derive(Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct ChildAddress<C> {

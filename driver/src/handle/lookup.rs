@@ -74,6 +74,7 @@ impl ChildEntry<'_> {
 }
 
 /// A query of this node's registry. Returned by [`Hub::children`]. A child must pass every filter that is set.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/child_query.md"))]
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ChildQuery<'a> {

@@ -28,6 +28,7 @@ impl Hub {
 ///
 /// Dropping a future after it was polled cancels the wait, never the operation. Each method documents the errors after
 /// which nothing has changed.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/operator.md"))]
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Operator<'a> {

@@ -21,6 +21,7 @@ use crate::shared::{Awaited, Hub, ask};
 /// A request to start children. Await it to get the outcome, call [`StartChildren::submit`] to await the outcome later,
 /// or call [`StartChildren::initiate`] to return without waiting until the children run. The request does nothing until
 /// it is used in one of these ways.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/start_options.md"))]
 #[derive(Clone, Debug)]
 #[must_use = "nothing is started until this is awaited, submitted or initiated"]
 pub struct StartChildren {

@@ -51,6 +51,7 @@ impl<E> Clone for Update<E> {
 /// A subscriber that falls behind by more than 4,096 events or 4 MiB gets an `Update::Gap`, and delays no one else. An
 /// event that cannot be decoded as `E` also causes a gap, and a warning in the log. If a durable child stores its
 /// events, a subscriber reads the ones that it has missed from the store instead.
+#[cfg_attr(not(doctest), doc = include_str!("../examples/subscription.md"))]
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E> {
     child: ChildId,
