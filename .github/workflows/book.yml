@@ -20,8 +20,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: cargo install --debug --locked mdbook --version 0.5.2
-      - run: mdbook build docs
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+          generate-run-shell: false
+      - run: .ci/run book
       - uses: actions/upload-pages-artifact@v5
         with:
           path: docs/book
