@@ -21,7 +21,6 @@ mod pages {
         flight_recorder = "docs/operate/flight-recorder.md",
         handover = "docs/children/handover.md",
         hooks = "docs/children/hooks.md",
-        introduction = "docs/start/introduction.md",
         messaging = "docs/children/messaging.md",
         monitors = "docs/children/monitors.md",
         postgres = "docs/durable/postgres.md",
