@@ -1,5 +1,5 @@
 //! A game loop with a node in it. Three servers share six rooms, hand them over when one server leaves, and return from
-//! a stop of all. `docs/core/tutorial.md` builds this program step by step.
+//! a stop of all. `docs/core/embedding.md` explains this program.
 //!
 //! ```sh
 //! cargo run -p process-hub-core --example embed

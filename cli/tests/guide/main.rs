@@ -56,8 +56,12 @@ fn the_other_tutorials_show_tested_code() {
             .map(|rest| bare(rest.split("```").next().unwrap()))
             .collect()
     };
-    let example = read("core/examples/embed.rs");
-    assert_eq!(blocks("docs/core/tutorial.md").concat(), bare(example.split_once("\n\n").unwrap().1));
+
+    let example = bare(&read("core/examples/embed.rs"));
+    let excerpts: [String; 3] = blocks("docs/core/embedding.md").try_into().unwrap();
+    for excerpt in excerpts {
+        assert!(example.contains(&excerpt), "core/examples/embed.rs lacks {excerpt}");
+    }
 
     let file = |package, name| bare(&read(&format!("{package}/tests/tickets/{name}.rs")));
     let [mail, flawed, main, unit, simulation, lib] = blocks("docs/durable/tutorial.md").try_into().unwrap();
