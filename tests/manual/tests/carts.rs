@@ -1,4 +1,4 @@
-//! The service of `docs/durable/carts.md`, as a process.
+//! The service of `docs/durable/durable.md`, as a process.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -40,7 +40,7 @@ impl Drop for Service {
 #[test]
 fn the_manual_prints_the_whole_service_in_fifty_lines() {
     let (_, code) = include_str!("../src/bin/carts.rs").split_once("\n\n").unwrap();
-    assert!(include_str!("../../../docs/durable/carts.md").contains(code), "the page differs from carts.rs");
+    assert!(include_str!("../../../docs/durable/durable.md").contains(code), "the page differs from carts.rs");
     assert!(code.lines().count() <= 50);
 }
 

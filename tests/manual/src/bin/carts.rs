@@ -1,4 +1,4 @@
-//! The service of `docs/durable/carts.md`: shopping carts in SQLite, behind the gateway.
+//! The service of `docs/durable/durable.md`: shopping carts in SQLite, behind the gateway.
 
 use process_hub::durable::store::Sqlite;
 use process_hub::gateway::{Exposed, Grant, Tokens, Verb};
