@@ -196,7 +196,7 @@ fn durable_children(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
             "start or `forget` the nodes that are down"
         };
 
-        // Finding `rows_held_back` (warning): while [rows have not begun](../operate/older-builds.md#protocol-4),
+        // Finding `rows_held_back` (warning): while [rows have not begun](../operate/older-builds.md),
         //   because a node is down or runs an older build. A new cluster has this finding too if it loses a node in its
         //   first seconds
         about.add(Warning, "rows_held_back", message, remedy);
