@@ -153,7 +153,10 @@ fn steps() -> Vec<Step> {
     match std::env::var("UPGRADE_STEPS").as_deref().unwrap_or("1") {
         "all" => all,
         "last" => [LAST_RELEASE, SETTINGS_AND_TYPES].concat(),
-        count => all[..count.parse().expect("UPGRADE_STEPS must be `all`, `last` or a number")].to_vec(),
+        count => match count.parse() {
+            Ok(count) => all[..count].to_vec(),
+            Err(_) => panic!("UPGRADE_STEPS must be `all`, `last` or a number"),
+        },
     }
 }
 
