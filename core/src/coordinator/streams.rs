@@ -5,7 +5,7 @@ use crate::id::NodeId;
 use crate::peers::Peers;
 use crate::site::Site;
 use crate::step::Step;
-use crate::sync::outbox::Outbox;
+use crate::sync::outbox::{Outbox, Repeat};
 use crate::sync::{StreamedState, Synchronizer};
 use crate::work::Job;
 
@@ -31,7 +31,7 @@ impl Hub {
 
         sync.begin_stream(step, &own, peer, above, opening, outbox.op());
         if announced != phase {
-            sync.resend_to(step, &own, peers, outbox, node, |outbox| outbox.set_phase(phase));
+            sync.resend_to(step, &own, peers, outbox, node, Repeat::Phase(phase));
         }
         self.metadata.send_again();
         self.end_grants_with(step, node);

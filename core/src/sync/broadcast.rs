@@ -16,7 +16,7 @@ use crate::spec::Labels;
 use crate::step::Step;
 use crate::supervision::Supervisor;
 use crate::sync::gossip::spread;
-use crate::sync::outbox::Outbox;
+use crate::sync::outbox::{Outbox, Repeat};
 use crate::sync::stream::Outbound;
 use crate::sync::{Channel, Synchronizer};
 use crate::time::Time;
@@ -131,12 +131,12 @@ impl Synchronizer {
         let Some(mark) = own.mark() else { return };
         // An unfinished listing ends with the mark.
         if !(peers.is_large_hub(own.config, step.now) && self.awaiting_listing.contains(to)) {
-            self.resend_to(step, own, peers, outbox, to, |outbox| outbox.set_mark(mark));
+            self.resend_to(step, own, peers, outbox, to, Repeat::Mark(mark));
         }
     }
 
-    /// Sends what `add` adds, which is news only to `to`. A large hub spares the other members the batch, unless a
-    /// broadcast is due anyway. Under gossip a stream has no batch of its own behind its listing.
+    /// Sends a repeat, which is news only to `to`. A large hub spares the other members the batch, unless a broadcast
+    /// is due anyway. Under gossip a stream has no batch of its own behind its listing.
     pub(crate) fn resend_to(
         &self,
         step: &mut Step<'_>,
@@ -144,16 +144,22 @@ impl Synchronizer {
         peers: &mut Peers,
         outbox: &mut Outbox,
         to: &NodeId,
-        add: impl FnOnce(&mut Outbox),
+        repeat: Repeat,
     ) {
+        // Each hello closes a batch. So with a repeat for each new stream, all members would get a batch for each.
+        let is_large_hub = peers.is_large_hub(own.config, step.now);
+        if is_large_hub && outbox.announces(repeat) {
+            return;
+        }
+
         let follows_log = own.config.synchronization.passes_on() && !self.awaiting_listing.contains(to);
-        if follows_log || !outbox.is_empty() || !peers.is_large_hub(own.config, step.now) {
-            return add(outbox);
+        if follows_log || !outbox.is_empty() || !is_large_hub {
+            return outbox.add_repeat(repeat);
         }
 
         let Some(channel) = peers.channel_mut(to) else { return };
         let mut only = Outbox::of(own.config);
-        add(&mut only);
+        only.add_repeat(repeat);
         for (batch, bytes) in only.take() {
             channel.push(step, &Arc::new(Batch { log: self.log_position, ..batch }), bytes, outbox.op());
         }

@@ -75,6 +75,13 @@ pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
     plausible.then_some(Dot::new(origin?, dot.counter))
 }
 
+/// An announcement that this node has made before, and that the peer of a new stream may lack.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Repeat {
+    Phase(Phase),
+    Mark(Mark),
+}
+
 /// Batches under construction.
 ///
 /// Within a batch, assignments are applied before starts, starts before stops, and instance updates before instance
@@ -235,6 +242,23 @@ impl Outbox {
         self.bytes += 8;
     }
 
+    /// Whether the next broadcast already announces all that `repeat` would.
+    pub(crate) fn announces(&self, repeat: Repeat) -> bool {
+        let closed = self.closed_batches.iter().map(|(batch, _)| batch);
+        let mut newest_first = closed.chain([&self.open_batch]).rev();
+        match repeat {
+            Repeat::Phase(phase) => newest_first.find_map(|batch| batch.phase) == Some(phase),
+            Repeat::Mark(mark) => newest_first.find_map(|batch| batch.installed) == Some(mark),
+        }
+    }
+
+    pub(crate) fn add_repeat(&mut self, repeat: Repeat) {
+        match repeat {
+            Repeat::Phase(phase) => self.set_phase(phase),
+            Repeat::Mark(mark) => self.set_mark(mark),
+        }
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.bytes == 0 && self.closed_batches.is_empty()
     }
@@ -377,6 +401,23 @@ mod tests {
         let batches = outbox.take();
         assert!(batches.iter().all(|(batch, _)| batch.origins.len() <= limits::BATCH));
         assert_eq!(batches.iter().map(|(batch, _)| batch.origins.len()).sum::<usize>(), origins.len());
+    }
+
+    #[test]
+    fn only_the_newest_phase_and_mark_count_as_announced() {
+        let mark = |number| Repeat::Mark(Mark { view: 7, number, ballot: 0 });
+        let mut outbox = Outbox::of(&HubConfig::new(HubId::new("hub").unwrap()));
+        for (older, newer) in [(Repeat::Phase(Phase::Ready), Repeat::Phase(Phase::Leaving)), (mark(1), mark(2))] {
+            assert!(!outbox.announces(older));
+            outbox.add_repeat(older);
+            outbox.close_batch();
+            assert!(outbox.announces(older));
+
+            outbox.add_repeat(newer);
+            assert!(outbox.announces(newer) && !outbox.announces(older));
+            outbox.take();
+            assert!(!outbox.announces(newer));
+        }
     }
 
     #[test]

@@ -36,6 +36,31 @@ fn nodes_that_start_together_share_their_rounds_of_marks() {
     c.assert_converged();
 }
 
+/// The cost of `nodes` nodes that start at once and join at the first one, after `prepare` has run for each.
+fn cost_of_forming(nodes: usize, prepare: impl Fn(&mut Cluster, &str)) -> Cost {
+    let mut c = Cluster::for_costs(nodes, &Partition::Divergence);
+    c.cost_of(|c| {
+        for node in (1..=nodes).map(|node| format!("n{node}")) {
+            c.joins(&node, if node == "n1" { &[] } else { &["n1"] });
+            // Only a busy node handles many hellos between two broadcasts.
+            c.slow(&node, Duration::from_micros(20));
+            c.boot(&node);
+            prepare(c, &node);
+        }
+    })
+}
+
+#[test]
+fn the_frames_for_each_pair_do_not_grow_with_a_forming_hub() {
+    for (nodes, most_frames) in [(12, 22), (24, 20), (48, 19)] {
+        let cost = cost_of_forming(nodes, |_, _| {});
+        let directions = (nodes * (nodes - 1)) as u64;
+        println!("{nodes} nodes: {cost:?}");
+        assert!(cost.frames() <= most_frames * directions, "{nodes} nodes: {cost:?}");
+        assert!(2 * cost.phases() <= 3 * directions, "{nodes} nodes: {cost:?}");
+    }
+}
+
 #[test]
 fn a_crash_ends_the_hold_of_marks() {
     let cost = cluster().crash_amid_joins(NODES);

@@ -43,6 +43,12 @@ impl Cost {
         self.traffic.values().sum()
     }
 
+    /// The number of batches that announce a phase or attributes, and no change of a child.
+    #[must_use]
+    pub fn phases(&self) -> u64 {
+        self.traffic.get(&MessageClass::Phase).copied().unwrap_or(0)
+    }
+
     /// The number of messages between hubs, without the periodic ones that renew leases.
     pub(super) fn non_lease_messages(&self) -> u64 {
         self.messages() - self.traffic.get(&MessageClass::Quorum).unwrap_or(&0)
