@@ -12,7 +12,7 @@ use crate::time::{Time, earlier};
 enum Timer {
     /// A lease needs renewal or expires, a wait for old leases ends, or a lost member stops counting as lost.
     Quorum,
-    /// This node stops holding its mark of the view.
+    /// This node stops holding its mark of the view, or asks the members to stop holding theirs.
     MarkHold,
     /// Members that have not marked the new view in time are removed from it.
     Barrier,
@@ -127,7 +127,7 @@ impl Hub {
         let takes_part = self.site.phase != Phase::Joining;
         match timer {
             Timer::Quorum => self.site.quorum().deadline(takes_part),
-            Timer::MarkHold => self.site.view.mark_held_until(),
+            Timer::MarkHold => self.mark_hold_deadline(),
             Timer::Barrier => self.site.view.deadline().filter(|_| takes_part),
             Timer::Sync => Some(self.site.sync.sync_at()),
             Timer::Load => self.placement.sample_load_at(),
@@ -167,7 +167,7 @@ impl Hub {
     fn handle_due_timer(&mut self, step: &mut Step<'_>, timer: Timer) {
         match timer {
             Timer::Quorum => self.update_membership(step, Membership::expire_quorum),
-            Timer::MarkHold => self.update_membership(step, Membership::send_held_mark),
+            Timer::MarkHold => self.end_mark_holds(step),
             Timer::Barrier => self.update_membership(step, Membership::handle_barrier_timeout),
             Timer::Sync => {
                 let late = self.inject_sync_defects(step);

@@ -1,11 +1,43 @@
-//! Completes a view, and releases the children that have waited for that.
+//! Ends the holds of marks, completes a view, and releases the children that have waited for that.
 
 use crate::coordinator::Hub;
 use crate::membership::Membership;
+use crate::protocol::Phase;
 use crate::step::Step;
+use crate::time::Time;
 use crate::work::Job;
 
 impl Hub {
+    /// When this node ends its own hold of a mark, or those of the members.
+    #[inline]
+    pub(super) fn mark_hold_deadline(&self) -> Option<Time> {
+        if self.site.view.is_complete() {
+            None
+        } else if self.must_hasten_view() {
+            Some(Time::ZERO)
+        } else {
+            self.site.view.mark_held_until()
+        }
+    }
+
+    /// Sends this node's held mark. If a caller waits, asks the members for their marks too.
+    pub(super) fn end_mark_holds(&mut self, step: &mut Step<'_>) {
+        if self.site.view.is_mark_held() {
+            self.update_membership(step, Membership::send_held_mark);
+        }
+        if self.must_hasten_view() {
+            self.site.membership.request_marks(&mut self.outbox);
+        }
+    }
+
+    /// Whether a request or a leave may wait for the incomplete view, and this node can shorten that wait now.
+    fn must_hasten_view(&self) -> bool {
+        let has_requests =
+            self.requests.len() > 0 || self.get_or_starts.has_callers() || self.placement.moves().len() > 0;
+        let leaves = self.site.phase == Phase::Leaving || self.site.presence().wishes_to_leave();
+        (has_requests || leaves) && self.site.can_hasten_view()
+    }
+
     /// Completes the view once every member has announced that it installed it, and queues the children that the view
     /// may move.
     pub(super) fn complete_view(&mut self, step: &mut Step<'_>) {

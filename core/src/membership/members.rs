@@ -90,9 +90,13 @@ impl Membership {
             None => false,
         };
 
+        let may_hold_marks = self.may_hold_marks();
         let Some(peer) = self.topology.peers.get_mut(from) else { return false };
         if batch.installed.is_some() {
             peer.channel.replace_mark(batch.installed);
+        }
+        if may_hold_marks {
+            peer.channel.note_mark_request(batch);
         }
         let has_new_attributes = batch.attributes.as_ref().is_some_and(|new| peer.update_attributes(new.clone()));
 

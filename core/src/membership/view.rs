@@ -165,6 +165,28 @@ impl Membership {
         self.begin_to_mark(update);
     }
 
+    /// Whether enough nodes are up that members may hold their marks.
+    pub(super) fn may_hold_marks(&self) -> bool {
+        self.config.size_if_large(self.topology.peers.len() + 1).is_some()
+    }
+
+    /// Whether this node can speed an incomplete view up now: by ending its own hold, or by asking for the members'
+    /// marks. The request needs this node's mark, which may still wait for claims or for leases to expire.
+    pub(crate) fn can_hasten_view(&self) -> bool {
+        let view = &self.topology.view;
+        self.topology.phase != Phase::Joining
+            && self.may_hold_marks()
+            && (view.is_mark_held() || self.quorum.own_mark().is_some())
+            && view.may_request_marks(&self.topology.peers)
+    }
+
+    /// Asks the members for their marks of the view, if this node has marked the view.
+    pub(crate) fn request_marks(&mut self, outbox: &mut Outbox) {
+        if let Some(mark) = self.quorum.own_mark() {
+            self.topology.view.request_marks(outbox, mark, self.topology.phase);
+        }
+    }
+
     /// Marks the view whose mark this node has held.
     pub(crate) fn send_held_mark(&mut self, update: &mut Update<'_, '_>) {
         reached!(HeldMarkReleased);

@@ -76,6 +76,10 @@ impl GetOrStarts {
         self.due.first().map(|(at, _)| *at)
     }
 
+    pub(crate) fn has_callers(&self) -> bool {
+        !self.open.is_empty()
+    }
+
     /// Whether any open get-or-start of this child is backing off.
     pub(crate) fn has_waiter(&self, id: &ChildId) -> bool {
         self.by_child.contains_key(id)

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::Member;
-use crate::protocol::{Batch, Hello, HubMessage, Mark};
+use crate::protocol::{Batch, Hello, HubMessage, Mark, Snapshot};
 use crate::registry::{HostIx, Registry};
 use crate::step::Step;
 use crate::sync::acks::RoundTrip;
@@ -206,6 +206,16 @@ impl Channel {
     /// Replaces the peer's last mark of a view, and returns the former one.
     pub(crate) fn replace_mark(&mut self, mark: Option<Mark>) -> Option<Mark> {
         core::mem::replace(&mut self.inbound.last_mark, mark)
+    }
+
+    /// Records a request for marks, if the peer's batch is one: a mark and a phase, outside a listing.
+    pub(crate) fn note_mark_request(&mut self, batch: &Batch) {
+        if let Some(mark) = batch.installed
+            && batch.phase.is_some()
+            && batch.snapshot == Snapshot::Not
+        {
+            self.inbound.requested_view = Some(mark.view);
+        }
     }
 
     /// Sends the next batch. Its acknowledgement will confirm all operations up to number `op`. In a group of

@@ -9,10 +9,11 @@ use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{Member, NodeId};
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Topology};
-use crate::protocol::{Pause, Phase};
+use crate::protocol::{Mark, Pause, Phase};
 use crate::quorum::Quorum;
 use crate::settings::Settings;
 use crate::step::Step;
+use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::view::barrier::Barrier;
 use crate::view::mark_hold::{HoldTimes, JoinStage};
@@ -114,12 +115,34 @@ impl View {
         self.debouncer.deadline()
     }
 
-    /// Makes a held mark due at once if half of the members have marked this view under any epoch: they wait for it.
+    /// Makes a held mark due at once if members wait for it: half of them have marked this view under any epoch, or one
+    /// has asked for the marks.
     pub(crate) fn review_hold(&mut self, peers: &Peers) {
-        let marks = || peers.values().filter_map(|peer| peer.channel.inbound().last_mark);
-        if self.is_mark_held() && 2 * marks().filter(|mark| mark.view == self.hash).count() >= self.members.len() {
+        if !self.is_mark_held() {
+            return;
+        }
+
+        let streams = peers.values().map(|peer| peer.channel.inbound());
+        let mut marking = streams.filter(|stream| stream.last_mark.is_some_and(|mark| mark.view == self.hash));
+        let has_half = 2 * marking.clone().count() >= self.members.len();
+        if has_half || marking.any(|stream| stream.requested_view == Some(self.hash)) {
             self.debouncer.expire_hold();
         }
+    }
+
+    /// Whether this node may ask for the marks of this view now. It asks once for each view, and only after half of the
+    /// peers have acknowledged its last request. So the views that pass while the members are busy still share a round.
+    pub(crate) fn may_request_marks(&self, peers: &Peers) -> bool {
+        let Some(last) = self.debouncer.last_request() else { return true };
+        let has_received = |peer: &&Peer| peer.channel.outbound().is_some_and(|out| out.received_op() >= last.op);
+        last.is_outdated && 2 * peers.accepted().filter(has_received).count() >= peers.accepted().count()
+    }
+
+    /// Asks the members to hold their marks of this view no longer. The request is this node's `mark` in one batch with
+    /// a probe, so an older member only acknowledges it.
+    pub(crate) fn request_marks(&mut self, outbox: &mut Outbox, mark: Mark, phase: Phase) {
+        outbox.set_mark(mark);
+        self.debouncer.note_request(outbox.probe(phase));
     }
 
     /// Ends the hold, and chooses the epoch to mark.

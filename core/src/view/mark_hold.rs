@@ -2,6 +2,8 @@
 //!
 //! A node installs each view at once, but in a large hub it may *hold* its mark. No other node learns of a view that
 //! the next one replaces meanwhile, so all such views cost one round of marks together.
+//!
+//! No caller waits out a hold: the caller's node marks its view, and *asks* the members for their marks of that view.
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -74,6 +76,17 @@ pub(super) struct MarkDebouncer {
     hold: Option<MarkHold>,
     /// The first two members that have gone since the last complete view.
     gone_members: BTreeSet<NodeId>,
+    /// This node's last request for marks, if it has made one since the last complete view.
+    last_request: Option<MarkRequest>,
+}
+
+/// A request for the members' marks of a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct MarkRequest {
+    /// Whether this node has installed another view since.
+    pub(super) is_outdated: bool,
+    /// The operation number of the request, which the members acknowledge.
+    pub(super) op: u64,
 }
 
 impl MarkDebouncer {
@@ -89,6 +102,10 @@ impl MarkDebouncer {
             if self.gone_members.len() < 2 {
                 self.gone_members.insert(node.clone());
             }
+        }
+
+        if let Some(request) = &mut self.last_request {
+            request.is_outdated = true;
         }
 
         let is_close = self.burst_until.replace(now + quiet).is_some_and(|until| now < until);
@@ -131,9 +148,18 @@ impl MarkDebouncer {
         self.hold = None;
     }
 
+    pub(super) fn last_request(&self) -> Option<MarkRequest> {
+        self.last_request
+    }
+
+    pub(super) fn note_request(&mut self, op: u64) {
+        self.last_request = Some(MarkRequest { is_outdated: false, op });
+    }
+
     pub(super) fn note_view_complete(&mut self) {
         invariant!(self.hold.is_none(), "[hold] a view is complete while this node holds its mark");
         self.gone_members.clear();
+        self.last_request = None;
     }
 }
 

@@ -485,6 +485,8 @@ pub(crate) struct Inbound {
     interrupted_listings: Vec<HostIx>,
     /// The peer's last announcement, in this epoch of the stream, that it has installed a view.
     pub(crate) last_mark: Option<Mark>,
+    /// The hash of the last view whose marks the peer has asked for.
+    pub(crate) requested_view: Option<u64>,
     restart_asked_at: Option<Time>,
     /// The offset from a batch's position in the peer's log to its number in this stream, once known.
     log_offset: Option<u64>,

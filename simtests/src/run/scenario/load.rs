@@ -11,7 +11,7 @@ use crate::base::names::node_name;
 
 const SLOWDOWN: u32 = 10;
 /// The real driver's `connect_timeout`, in microseconds.
-const DIAL_TIMEOUT: u64 = 5_000_000;
+pub(super) const DIAL_TIMEOUT: u64 = 5_000_000;
 /// The time that a slow cluster may take to settle.
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The time in which stretched timeouts return to normal.

@@ -18,6 +18,7 @@ mod homes;
 mod load;
 mod moves;
 mod outages;
+mod staggered;
 mod traffic;
 
 use std::collections::BTreeMap;
@@ -30,12 +31,14 @@ use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, NodeId, Pid, RequestId};
 use process_hub_core::registry::Lookup;
 use process_hub_core::request::{
-    CallError, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome, StopResult, Target,
+    CallError, GetOrStartError, GetOrStartOutcome, StartError, StartOptions, StartOutcome, StartResult, StopOptions,
+    StopOutcome, StopResult, Target,
 };
 use process_hub_core::spec::{ChildSpec, Restart, Role};
 use process_hub_core::steering::{Steer, SteerError};
 
 pub use self::load::Load;
+pub use self::staggered::StaggeredJoins;
 pub use self::traffic::{Cost, traffic_table};
 use crate::base::HostId;
 use crate::base::names::{address, counter_kind, hub_id};
@@ -95,19 +98,24 @@ impl Cluster {
     /// Creates `nodes` nodes without booting them.
     #[must_use]
     pub fn unbooted(nodes: usize, settings: impl FnOnce(&mut HubConfig)) -> Self {
+        Self::unbooted_on_network(nodes, DELAY, DIAL_TIMEOUT, settings)
+    }
+
+    /// Like [`Cluster::unbooted`], with a frame's `delay` and the `dial_timeout` in microseconds.
+    fn unbooted_on_network(nodes: usize, delay: u64, dial_timeout: u64, settings: impl FnOnce(&mut HubConfig)) -> Self {
         let mut hub = HubConfig::new(hub_id());
         hub.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(2) };
         settings(&mut hub);
 
         let membership = MembershipConfig::default();
-        let bounds = bounds(&hub, &membership, nodes, 2 * DELAY, DIAL_TIMEOUT);
+        let bounds = bounds(&hub, &membership, nodes, 2 * delay, dial_timeout);
         let config = WorldConfig {
             seed: 1,
             nodes: node_configs(nodes, &membership),
             clocks: vec![Clock::default(); nodes],
             hub,
-            delay: DELAY,
-            dial_timeout: DIAL_TIMEOUT,
+            delay,
+            dial_timeout,
             bounds,
             reconfigured: None,
         };
@@ -473,6 +481,20 @@ impl Cluster {
         let request = self.ask(node, Request::Start { hub: hub_id(), children, options });
         match self.answer(node, request) {
             Reply::Start(outcome) => outcome,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Gets a counter child, which starts if it is not declared, and waits for the answer.
+    ///
+    /// # Errors
+    /// If the request fails or times out.
+    pub fn get_or_start(&mut self, node: &str, child: &str) -> Result<GetOrStartOutcome, GetOrStartError> {
+        let mut spec = self.spec(child);
+        spec.args = ledger::get_or_start_args(self.version).into();
+        let request = self.ask(node, Request::GetOrStart { hub: hub_id(), spec, timeout: Duration::from_secs(5) });
+        match self.answer(node, request) {
+            Reply::GetOrStart(outcome) => outcome,
             other => panic!("{other:?}"),
         }
     }

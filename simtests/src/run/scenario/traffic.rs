@@ -111,14 +111,19 @@ impl Cluster {
         }
     }
 
-    /// Starts all but two of `nodes` nodes, and lets the last two join together. Returns the cost of a crash of `n2`
-    /// at the moment when all nodes have met.
-    pub fn crash_amid_joins(&mut self, nodes: usize) -> Cost {
+    /// Starts all but two of `nodes` nodes, and lets the last two join together. Returns at the moment when all nodes
+    /// have met.
+    pub fn meet_two_joiners(&mut self, nodes: usize) {
         self.cost_of(|c| c.boot_in_turn(nodes - 2));
         for host in nodes - 2..nodes {
             self.boot(node_name(host).as_str());
         }
         self.run_until(self.convergence_bound(), |c| c.up().iter().all(|node| c.view(node).len() == nodes));
+    }
+
+    /// The cost of a crash of `n2`, at the moment when two joiners have met all nodes.
+    pub fn crash_amid_joins(&mut self, nodes: usize) -> Cost {
+        self.meet_two_joiners(nodes);
         self.cost_of(|c| c.crash("n2"))
     }
 }
