@@ -73,7 +73,7 @@ pub struct Admin {
 }
 
 /// The admin API cannot be served. The node is not affected.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
     /// Other machines may reach the API, and it has no token that is hard to guess.
@@ -89,6 +89,8 @@ pub enum AdminError {
     #[error("cannot read the address of the admin API's listener: {0}")]
     Listener(#[source] io::Error),
 }
+
+process_hub_core::debug_as_sentence!(AdminError);
 
 impl Admin {
     /// Creates the API for all hubs of this node.

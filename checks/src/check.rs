@@ -115,7 +115,7 @@ impl Check {
 }
 
 /// A broken promise.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Violation {
     /// The check that has failed.
@@ -125,6 +125,8 @@ pub struct Violation {
     /// A sentence on the events that break the promise.
     pub text: String,
 }
+
+process_hub_core::debug_as_sentence!(Violation);
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,5 +1,6 @@
 //! The error of a request.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -7,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// A request has failed. The text names the cause and a remedy.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct Error {
     code: String,
@@ -19,6 +20,13 @@ pub struct Error {
     pub(crate) retry_after: Duration,
     /// The child's own error, for the code `rejected`.
     detail: Option<Box<Value>>,
+}
+
+/// A `main` that returns an error prints `Debug`, and a derived one would bury the remedy.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
 }
 
 #[derive(Deserialize)]

@@ -58,7 +58,7 @@ const MAX_PAYLOAD_IN_MEMORY: usize = limits::PAYLOAD * 8;
 const MAX_STATE_IN_MEMORY: usize = limits::STATE * 8;
 
 /// A value could not be encoded or decoded.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// The value cannot be written in this format.
@@ -76,6 +76,8 @@ pub enum Error {
         limit: usize,
     },
 }
+
+process_hub_core::debug_as_sentence!(Error);
 
 /// The fields of a value that its reader has skipped.
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! Turns a user's error into text, for every driver.
+//! Turns an error and its causes into text, for every driver.
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -11,6 +11,20 @@ pub const MAX_LEN: usize = 1_024;
 /// Ends a chain in which an error is its own cause.
 const MAX_CAUSES: usize = 32;
 const GAP: &str = " [...] ";
+
+/// Implements `Debug` for public errors as their sentence and its causes. A `main` that returns an error prints `Debug`,
+/// and so does `unwrap`; a derived one would hide the remedy.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! debug_as_sentence {
+    ($($error:ty),+ $(,)?) => {$(
+        impl ::core::fmt::Debug for $error {
+            fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
+                f.write_str(&$crate::causes::with_causes(self, usize::MAX))
+            }
+        }
+    )+};
+}
 
 /// The error's text and those of its causes, joined by colons, in at most `max_len` bytes. A longer chain loses its
 /// middle, because its two ends name the failed act and the root cause.

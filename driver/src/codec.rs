@@ -46,7 +46,7 @@ impl OldArgs<'_> {
 }
 
 /// A value could not be encoded or decoded.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CodecError {
     /// The value cannot be written in this format.
@@ -64,6 +64,8 @@ pub enum CodecError {
         limit: usize,
     },
 }
+
+process_hub_core::debug_as_sentence!(CodecError);
 
 /// `CodecError` is no re-export of the codec's error, because the semver checks would report that as its removal.
 fn from_codec(error: codec::Error) -> CodecError {

@@ -14,12 +14,12 @@ use crate::hooks::HookError;
 use crate::resources::MissingResource;
 
 /// The node was shut down or has left. Later operations do nothing; a call in flight may have been handled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this node was shut down: start a new one")]
 pub struct Closed;
 
 /// A callback awaits an operation that can finish only after that callback. The operation goes on; only the wait ends.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a callback of child `{id}` awaits something that needs the callback's own end: return from the callback, or wait in a task outside the child"
 )]
@@ -30,7 +30,7 @@ pub struct SelfWait {
 }
 
 /// A node could not be started. Nothing is left running.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartNodeError {
     /// A field of the configuration is out of its range.
@@ -53,7 +53,7 @@ pub enum StartNodeError {
 }
 
 /// Why a node has ended by itself: see [`NodeHandle::failure`](crate::NodeHandle::failure).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum NodeFailure {
     /// An older process in the cluster has this node's name, and is still running.
@@ -69,7 +69,7 @@ pub enum NodeFailure {
 }
 
 /// A hub could not be opened. The node is unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenHubError {
     /// A field of the hub's configuration is out of range, or the node already runs a hub of that name.
@@ -103,7 +103,7 @@ pub enum OpenHubError {
 
 /// A request to start children failed as a whole. Nothing changed, with two exceptions: `initiate` timed out, or the
 /// start took effect but was not saved.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The hub rejected the request.
@@ -126,7 +126,7 @@ pub enum StartError {
 
 /// A request to stop children failed as a whole. Nothing changed, with two exceptions: `initiate` timed out, or the
 /// stop took effect but was not saved.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
     /// The hub rejected the request.
@@ -145,7 +145,7 @@ pub enum StopError {
 }
 
 /// An operator's command or query, such as a drain or `explain`, was rejected, did not finish, or cannot be answered.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
     /// The hub rejected the request; each variant documents whether something changed.
@@ -160,7 +160,7 @@ pub enum SteerError {
 }
 
 /// A request to reset the cluster size that the quorum is based on has failed. Nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResetError {
     /// The hub rejected the request.
@@ -172,7 +172,7 @@ pub enum ResetError {
 }
 
 /// A node has not left, and keeps running.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveError {
     /// Other nodes stay in the cluster, but none of them can take over these children, which are listed by hub.
@@ -201,7 +201,7 @@ impl<T: fmt::Display> fmt::Display for Sentences<'_, T> {
 }
 
 /// A hub was not left. Nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveHubError {
     /// The node rejected the request.
@@ -223,7 +223,7 @@ pub enum LeaveHubError {
 
 /// A message was not delivered, or no reply came back.
 #[cfg_attr(not(doctest), doc = include_str!("./examples/call_error.md"))]
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
     /// The hub or the child failed the call; each variant documents whether the message may have been handled.
@@ -278,7 +278,7 @@ impl CallError {
 }
 
 /// [`Hub::save`](crate::Hub::save) cannot confirm that the hub is saved.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SaveError {
     /// The node has no store, or could not restore the hub from it.
@@ -293,7 +293,7 @@ pub enum SaveError {
 }
 
 /// [`Hub::get_or_start`](crate::Hub::get_or_start) has no running child to return.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GetOrStartError {
     /// The name or the arguments are invalid. Nothing changed.
@@ -332,7 +332,7 @@ pub enum GetOrStartError {
 }
 
 /// A spec could not be built.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpecError {
     /// The name of the child or of its kind is invalid.
@@ -345,7 +345,7 @@ pub enum SpecError {
 
 /// JSON could not be converted to or from a kind's encoding. Nothing was sent.
 #[cfg(feature = "json")]
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JsonError {
     /// This node does not know the kind.
@@ -375,3 +375,23 @@ pub enum JsonError {
         source: CodecError,
     },
 }
+
+process_hub_core::debug_as_sentence!(
+    Closed,
+    SelfWait,
+    StartNodeError,
+    NodeFailure,
+    OpenHubError,
+    StartError,
+    StopError,
+    SteerError,
+    ResetError,
+    LeaveError,
+    LeaveHubError,
+    CallError,
+    SaveError,
+    GetOrStartError,
+    SpecError
+);
+#[cfg(feature = "json")]
+process_hub_core::debug_as_sentence!(JsonError);

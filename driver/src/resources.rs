@@ -23,7 +23,7 @@ impl Needs {
 }
 
 /// A kind of child needs a resource that the hub was not given on this node.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("kind `{kind}` needs a resource of type `{resource}`: pass one to `HubBuilder::resource` on this node")]
 #[non_exhaustive]
 pub struct MissingResource {
@@ -32,6 +32,8 @@ pub struct MissingResource {
     /// The name of the resource's type.
     pub resource: &'static str,
 }
+
+process_hub_core::debug_as_sentence!(MissingResource);
 
 /// The resources of one hub on one node, at most one of each type.
 #[derive(Default)]

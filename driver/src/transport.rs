@@ -145,7 +145,7 @@ impl fmt::Display for Peer {
 }
 
 /// A connection could not be opened. Nothing is left open.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 pub enum ConnectError {
     /// The host refused the connection.
     #[error("the host refused the connection: is a node running there?")]
@@ -160,6 +160,8 @@ pub enum ConnectError {
     #[error("{0}")]
     Other(#[source] io::Error),
 }
+
+process_hub_core::debug_as_sentence!(ConnectError);
 
 impl From<io::Error> for ConnectError {
     fn from(error: io::Error) -> Self {

@@ -332,7 +332,11 @@ async fn two_corrupt_states_cost_a_leave_no_other_state() {
         let target = new.member().node.clone();
         for lot in ["lot2", "lot0", "lot1"] {
             let moved = old.operator().migrate(&id(lot), &target, Duration::from_secs(1)).await;
-            assert_eq!(format!("{moved:?}").contains("Unreadable"), lot != "lot2", "{moved:?}");
+            let is_refused = matches!(
+                moved,
+                Err(driver::SteerError::Refused(driver::core::steering::SteerError::Unreadable { .. }))
+            );
+            assert_eq!(is_refused, lot != "lot2", "{moved:?}");
         }
         halts(&new, Duration::from_secs(1)).await;
         new.operator().uncordon().await.unwrap();

@@ -445,7 +445,7 @@ async fn a_successor_that_calls_its_predecessor_does_not_wait_for_itself() {
     pair.cast(0, Act::Work(600 * S)).await;
     assert_eq!(pair.host.leave(S).await, Ok(1));
     sleep(S).await;
-    assert!(notes().first().is_some_and(|call| call.contains("NotFound")));
+    assert!(notes().first().is_some_and(|call| call.contains("runs: start it first")));
     assert!(pair.has_moved(0));
 }
 
@@ -488,7 +488,7 @@ async fn calls_in_stop_fail_at_once_on_the_last_node() {
 
     assert_eq!(node.leave(15 * S).await, Ok(0));
     let notes = notes();
-    assert_eq!(notes.iter().filter(|note| note.contains("NoSuccessor")).count(), 6, "{notes:?}");
+    assert_eq!(notes.iter().filter(|note| note.contains("has no successor")).count(), 6, "{notes:?}");
     assert_eq!(notes.iter().filter(|note| *note == "stopped").count(), 6);
 }
 
@@ -511,7 +511,7 @@ async fn a_call_to_the_own_name_in_stop_does_not_wait_for_the_successor() {
     let pair = Pair::new(Migration::cold_swap(), 1).await;
     pair.cast(0, Act::InStop(Act::Call("c0".into()).into())).await;
     pair.leave().await;
-    assert!(matches!(&notes()[..], [call, _] if call.contains("SelfCall")));
+    assert!(matches!(&notes()[..], [call, _] if call.contains("would wait for itself")));
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,13 +3,15 @@
 use crate::store::StoreError;
 
 /// An operation on a durable child has failed. The text names the cause and a remedy.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
 pub struct DurableError {
     kind: ErrorKind,
     text: String,
     perhaps: bool,
 }
+
+process_hub_core::debug_as_sentence!(DurableError);
 
 /// The class of a [`DurableError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

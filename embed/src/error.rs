@@ -10,7 +10,7 @@ use process_hub_core::id::{Addr, NodeId};
 pub type BoxError = Box<dyn core::error::Error>;
 
 /// A node cannot start, or cannot go on.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EmbedError {
     /// A setting is out of its range.
@@ -37,3 +37,5 @@ pub enum EmbedError {
         addr: Addr,
     },
 }
+
+process_hub_core::debug_as_sentence!(EmbedError);

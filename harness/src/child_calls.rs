@@ -361,10 +361,22 @@ fn method(message: &Outgoing<'_>) -> String {
 
 /// The name of an error in the manual's table. The text of `Failed` says what the child has done.
 fn variant(error: &CallError) -> String {
-    let debug = match error {
+    let name = match error {
         CallError::Refused(Refusal::Failed(_, reason)) => return format!("Failed, {reason:?}"),
-        CallError::Refused(refusal) => format!("{refusal:?}"),
-        other => format!("{other:?}"),
+        CallError::Refused(Refusal::NotFound(_)) => "NotFound",
+        CallError::Refused(Refusal::UnknownHub(_)) => "UnknownHub",
+        CallError::Refused(Refusal::Locked(_)) => "Locked",
+        CallError::Refused(Refusal::Overloaded(_)) => "Overloaded",
+        CallError::Refused(Refusal::TooLarge { .. }) => "TooLarge",
+        CallError::Refused(Refusal::Timeout(_)) => "Timeout",
+        CallError::Refused(Refusal::Gone(_)) => "Gone",
+        CallError::Codec(_) => "Codec",
+        CallError::Closed(_) => "Closed",
+        CallError::SelfCall(_) => "SelfCall",
+        CallError::OtherKind { .. } => "OtherKind",
+        CallError::StartFailed { .. } => "StartFailed",
+        CallError::NoSuccessor(_) => "NoSuccessor",
+        other => return other.to_string(),
     };
-    debug.chars().take_while(char::is_ascii_alphabetic).collect()
+    name.to_owned()
 }

@@ -306,7 +306,7 @@ pub struct Pin {
 }
 
 /// The reason why a text could not be read as a history.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum HistoryError {
     /// The text is not valid JSON for a history.
@@ -329,6 +329,8 @@ pub enum HistoryError {
         number: u64,
     },
 }
+
+process_hub_core::debug_as_sentence!(HistoryError);
 
 impl History {
     /// The name of the format.

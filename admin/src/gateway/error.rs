@@ -10,9 +10,11 @@ const LOG: &str = "process_hub_admin::gateway::serving";
 pub(super) const SEE_DOCUMENT: &str = "/openapi.json describes the routes";
 
 /// A setting of the gateway is invalid. The text names it, and a remedy.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, thiserror::Error)]
 #[error("{0}")]
 pub struct GatewayError(pub(super) String);
+
+process_hub_core::debug_as_sentence!(GatewayError);
 
 /// The error for an application. It omits the details that are meant for operators, such as the store's address or
 /// the text of a panic.

@@ -3,7 +3,7 @@
 use driver::layer::foreign;
 
 /// The reason why some bytes are not valid UTF-8 text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum NotText {
     #[error("it is saved as UTF-16 or UTF-32, as some Windows programs do: save it as UTF-8")]
     Wide,
@@ -12,6 +12,8 @@ pub enum NotText {
     #[error("{0}")]
     Foreign(&'static str),
 }
+
+process_hub_core::debug_as_sentence!(NotText);
 
 /// Decodes `bytes` as UTF-8 and strips a leading byte order mark.
 pub fn decode(bytes: &[u8]) -> Result<&str, NotText> {

@@ -399,9 +399,11 @@ impl fmt::Display for HookKind {
 }
 
 /// The error for a text that is not the name of any hook.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("there is no hook `{0}`: see the documentation of HookKind for the names")]
 pub struct UnknownHook(pub SmolStr);
+
+crate::debug_as_sentence!(UnknownHook);
 
 impl FromStr for HookKind {
     type Err = UnknownHook;

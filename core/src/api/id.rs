@@ -10,7 +10,7 @@ use smol_str::SmolStr;
 pub use super::token::TokenError;
 
 /// The reason why a text is not a valid name.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdError {
     /// The text has no bytes.
@@ -268,9 +268,11 @@ impl FromStr for Pid {
 }
 
 /// The text is not a pid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a pid is written node/boot/sequence, such as n1/1763841600000/7")]
 pub struct PidError;
+
+crate::debug_as_sentence!(IdError, PidError);
 
 /// The fencing token of an instance: an ordered value with which an external resource can reject a child's former
 /// owner. No two instances have the same token.

@@ -51,7 +51,7 @@ impl MetadataChange {
 }
 
 /// A change of metadata has failed. Nothing has changed, except after [`MetadataError::Unconfirmed`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetadataError {
     /// The hub is not open on this node.
@@ -99,3 +99,5 @@ pub enum MetadataError {
     )]
     Unconfirmed(ChildId),
 }
+
+crate::debug_as_sentence!(MetadataError);

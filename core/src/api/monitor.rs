@@ -63,7 +63,7 @@ pub enum EndReason {
 }
 
 /// A monitor watches nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum MonitorError {
     /// The caller has named a child, and this node lists no serving instance of the child.
@@ -79,3 +79,5 @@ pub enum MonitorError {
     #[error("the monitor was cancelled")]
     Cancelled,
 }
+
+crate::debug_as_sentence!(MonitorError);

@@ -113,7 +113,7 @@ pub enum StopOutcome {
 }
 
 /// The reason why a start request failed as a whole. Nothing has changed, unless the error is [`StartError::TimedOut`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The batch is empty.
@@ -178,7 +178,7 @@ pub enum StartError {
 }
 
 /// The reason why a stop request failed as a whole. Nothing has changed, unless the error is [`StopError::TimedOut`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
     /// No ids were given.
@@ -216,7 +216,7 @@ pub enum GetOrStartOutcome {
 }
 
 /// A get-or-start has failed. It is safe to try again.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum GetOrStartError {
     /// The hub is not open on this node, or was closed while the request waited.
@@ -240,7 +240,7 @@ pub enum GetOrStartError {
 }
 
 /// Resetting the cluster size failed. Nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResetError {
     /// The hub is not open on this node.
@@ -255,7 +255,7 @@ pub enum ResetError {
 }
 
 /// Leaving a hub failed. Nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveHubError {
     /// The hub is not open on this node.
@@ -264,7 +264,7 @@ pub enum LeaveHubError {
 }
 
 /// A message was not delivered, or no reply arrived.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CallError {
     /// No such child exists, or the addressed instance is gone. The message was not handled.
@@ -299,6 +299,8 @@ pub enum CallError {
     #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
 }
+
+crate::debug_as_sentence!(StartError, StopError, GetOrStartError, ResetError, LeaveHubError, CallError);
 
 impl CallError {
     /// Whether the child may have handled the message. If not, it never will, and the message is safe to send again.

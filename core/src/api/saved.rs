@@ -163,7 +163,7 @@ pub struct Saving {
 }
 
 /// A saved part was rejected; nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum RestoreError {
     /// The hub is not open on this node.
@@ -188,3 +188,5 @@ pub enum RestoreError {
         expected: u64,
     },
 }
+
+crate::debug_as_sentence!(RestoreError);

@@ -116,7 +116,7 @@ pub enum Steered {
 }
 
 /// The reason why an operator's `Steer` command was rejected or did not finish.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
     /// The hub is not open on this node. Nothing changed.
@@ -203,6 +203,8 @@ pub enum SteerError {
     )]
     NotSaved,
 }
+
+crate::debug_as_sentence!(SteerError);
 
 /// The settings that the members of a hub must agree on, as one node knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

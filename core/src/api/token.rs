@@ -9,9 +9,11 @@ use crate::id::{Boot, NodeId, Token};
 const DIGITS: &[u8; 16] = b"0123456789abcdef";
 
 /// The bytes or the text are not the sortable form of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not a sortable token: {0}; pass the unchanged result of `to_sortable_bytes` or `to_sortable_text`")]
 pub struct TokenError(&'static str);
+
+crate::debug_as_sentence!(TokenError);
 
 impl Token {
     /// Encodes the token in at most 149 bytes. Comparing encodings byte by byte, as PostgreSQL's `bytea` does, gives

@@ -81,7 +81,7 @@ pub mod limits {
 }
 
 /// A value is out of its range or contradicts another. Nothing was changed.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[error("configuration: {field} = {value}: {problem}")]
 pub struct ConfigError {
     /// The field.
@@ -91,6 +91,8 @@ pub struct ConfigError {
     /// A description of the problem and how to fix it.
     pub problem: SmolStr,
 }
+
+crate::debug_as_sentence!(ConfigError);
 
 impl ConfigError {
     pub(crate) fn new(field: &'static str, value: impl ToString, problem: &str) -> Self {

@@ -30,7 +30,7 @@ pub struct Proved {
 }
 
 /// Opening a link failed. Send any pending output, then close the stream.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
     /// The handshake failed.
@@ -54,6 +54,8 @@ pub enum OpenError {
         first: Addr,
     },
 }
+
+crate::debug_as_sentence!(OpenError);
 
 impl Opening {
     /// Begins the handshake on a stream that this node has dialled. Appends the first bytes to send to `out`.

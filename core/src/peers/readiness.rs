@@ -11,7 +11,7 @@ use crate::protocol::{Phase, Standing};
 use crate::quorum::Quorum;
 
 /// Why a node is not ready to serve in a hub.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum NotReady {
@@ -48,6 +48,8 @@ pub enum NotReady {
     /// their nodes stopped.
     UndecodableStates,
 }
+
+crate::debug_as_sentence!(NotReady);
 
 impl NotReady {
     /// The reason as one word: its name in snake case, such as `config_mismatch`.

@@ -19,7 +19,7 @@ use crate::config::limits;
 use crate::protocol::Message;
 
 /// A message could not be encoded. The buffer is unchanged.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum EncodeError {
     /// The message would not fit into a frame.
@@ -34,7 +34,7 @@ pub enum EncodeError {
 }
 
 /// The bytes are not a valid message. No state was changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DecodeError {
     /// The input is larger than a frame.
@@ -53,6 +53,8 @@ pub enum DecodeError {
     #[error("the message is malformed: {0}")]
     Malformed(String),
 }
+
+crate::debug_as_sentence!(EncodeError, DecodeError);
 
 /// Appends `message` to `out` in the newest protocol version, at most [`limits::FRAME`] bytes.
 ///

@@ -10,7 +10,7 @@ use crate::config::limits;
 pub const PREFIX: usize = 4;
 
 /// The stream's framing is invalid. Close the stream: there is no way to find the next frame.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum FrameError {
     /// A frame has no payload.
@@ -25,6 +25,8 @@ pub enum FrameError {
         limit: usize,
     },
 }
+
+crate::debug_as_sentence!(FrameError);
 
 /// Reassembles frames from a byte stream that arrives in arbitrary pieces. It buffers only bytes that have arrived: the
 /// claimed length of a frame allocates nothing, except through [`FrameReader::rest_of_frame`].

@@ -460,9 +460,20 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::History { .. } => "history".into(),
         HubMessage::Handover { step, .. } => format!("handover.{}", step_name(step)),
         HubMessage::CallReply { reply: Ok(_), .. } => "call_reply.ok".into(),
-        HubMessage::CallReply { reply: Err(error), .. } => {
-            let words = format!("{error:?}");
-            format!("call_reply.{}", words.split(['(', ' ']).next().unwrap_or_default().to_lowercase())
-        }
+        HubMessage::CallReply { reply: Err(error), .. } => format!("call_reply.{}", error_name(error)),
+    }
+}
+
+fn error_name(error: &CallError) -> &'static str {
+    match error {
+        CallError::NotFound(_) => "notfound",
+        CallError::UnknownHub(_) => "unknownhub",
+        CallError::Overloaded(_) => "overloaded",
+        CallError::TooLarge { .. } => "toolarge",
+        CallError::Timeout(_) => "timeout",
+        CallError::Gone(_) => "gone",
+        CallError::Failed(..) => "failed",
+        CallError::Locked(_) => "locked",
+        other => panic!("this error has no name yet: {other}"),
     }
 }

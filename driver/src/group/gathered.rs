@@ -42,7 +42,7 @@ impl<T> Gathered<T> {
 }
 
 /// Why one child of a group has no reply.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupError {
     /// The call or cast failed before the deadline.
@@ -55,6 +55,8 @@ pub enum GroupError {
     #[error("the group's deadline passed before the message was sent: raise its timeout or its concurrency")]
     NotSent,
 }
+
+process_hub_core::debug_as_sentence!(GroupError);
 
 impl GroupError {
     /// Whether the child may have handled the message. If not, it never will, and the message is safe to send again.

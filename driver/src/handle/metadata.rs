@@ -13,7 +13,7 @@ use crate::shared::ask;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A change of metadata has failed. It is safe to repeat the change.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetadataError {
     /// The hub has refused the change, or could not confirm the change.
@@ -23,6 +23,8 @@ pub enum MetadataError {
     #[error(transparent)]
     Closed(#[from] Closed),
 }
+
+process_hub_core::debug_as_sentence!(MetadataError);
 
 impl ChildEntry<'_> {
     /// The child's current metadata; `None` if the child is not declared.

@@ -183,7 +183,7 @@ pub struct HandlerInfo {
 }
 
 /// Handlers could not be registered or cancelled. Nothing changed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HookError {
     /// A handler's id is already in use for this kind of event. None of the handlers passed in the same call was
@@ -210,6 +210,8 @@ pub enum HookError {
     #[error(transparent)]
     Closed(#[from] Closed),
 }
+
+process_hub_core::debug_as_sentence!(HookError);
 
 /// A change to the registered handlers, which a handle sends to the driver.
 #[derive(Debug)]

@@ -227,9 +227,11 @@ impl TaskCounter {
 pub struct SelfSender<C: Child>(mpsc::UnboundedSender<Queued<C>>, AssertUnwindSafe<Arc<Semaphore>>, CurrentInstance);
 
 /// The instance has ended. The closure was not run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the instance has ended: stop sending to it")]
 pub struct InstanceEnded;
+
+process_hub_core::debug_as_sentence!(InstanceEnded);
 
 impl<C: Child> SelfSender<C> {
     /// Queues a closure, which the instance runs between two messages. Waits while `mailbox_capacity` closures are

@@ -9,7 +9,7 @@ use crate::compat::FrozenHash;
 use crate::record::{Head, Recorded};
 
 /// A replay cannot start, or differs from the record.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ReplayError {
     /// The files lack the beginning of the node's run.
@@ -45,6 +45,8 @@ pub enum ReplayError {
         replayed: u64,
     },
 }
+
+process_hub_core::debug_as_sentence!(ReplayError);
 
 /// The progress of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -51,7 +51,7 @@ pub enum Recorded {
 }
 
 /// A file is not a record that this version can read, or is damaged. Items read before the error are valid.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
     /// The file is not a flight record: it does not begin with the magic bytes.
@@ -89,6 +89,8 @@ pub enum RecordError {
         source: DecodeError,
     },
 }
+
+process_hub_core::debug_as_sentence!(RecordError);
 
 struct SupportedVersion;
 

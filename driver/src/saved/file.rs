@@ -19,7 +19,7 @@ pub struct SavedFile {
 }
 
 /// A hub's file cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SavedFileError {
     /// The file is not a hub's data file: it does not begin with the magic bytes.
@@ -56,6 +56,8 @@ pub enum SavedFileError {
         source: DecodeError,
     },
 }
+
+process_hub_core::debug_as_sentence!(SavedFileError);
 
 impl SavedFile {
     /// Reads a file with this content.

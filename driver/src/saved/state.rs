@@ -88,7 +88,7 @@ pub struct StateFile {
 }
 
 /// A hub's state file cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateFileError {
     /// The file is not a hub's state file: it does not begin with the magic bytes.
@@ -109,6 +109,8 @@ pub enum StateFileError {
     #[error("its state cannot be read: {0}")]
     Unreadable(DecodeError),
 }
+
+process_hub_core::debug_as_sentence!(StateFileError);
 
 impl StateFile {
     /// Reads a file with this content.

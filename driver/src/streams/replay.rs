@@ -19,10 +19,12 @@ pub struct EventId {
 }
 
 /// A text is no [`EventId`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("this is no event's id: give the id of the last event that has arrived, or its number")]
 #[non_exhaustive]
 pub struct EventIdError;
+
+process_hub_core::debug_as_sentence!(EventIdError);
 
 impl EventId {
     /// The event's number.

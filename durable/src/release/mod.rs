@@ -97,8 +97,10 @@ pub struct Problem {
 }
 
 /// One or more problems. Each is displayed on a line of its own.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Problems(Vec<Problem>);
+
+process_hub_core::debug_as_sentence!(Problems);
 
 impl Release {
     /// A release without kinds.

@@ -83,7 +83,7 @@ fn byte_counts(bytes: &[u8]) -> [u32; 256] {
 }
 
 /// Why a child would not get the message or query that its caller has built.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Distortion {
     /// An untagged value has the written form of another variant.
@@ -93,6 +93,8 @@ pub enum Distortion {
     #[error("a value would be converted twice: pair each `deserialize_with` with a `serialize_with` that undoes it")]
     ConvertedTwice,
 }
+
+process_hub_core::debug_as_sentence!(Distortion);
 
 impl Distortion {
     /// Checks a request that was read from JSON, and that the child's node will read a second time.

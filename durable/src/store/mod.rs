@@ -339,7 +339,7 @@ const SPACES: &str = "
     SELECT space FROM found WHERE space IS NOT NULL";
 
 /// A failure of a store. The error text never contains a password.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the store {} ({detail}): {}", .words.0, .words.1)]
 pub struct StoreError {
     trouble: StoreTrouble,
@@ -347,6 +347,8 @@ pub struct StoreError {
     /// The problem and its remedy.
     words: (&'static str, &'static str),
 }
+
+process_hub_core::debug_as_sentence!(StoreError);
 
 impl StoreError {
     /// Creates an error of the class `trouble`. `detail` should name the store and quote the store's own error message.

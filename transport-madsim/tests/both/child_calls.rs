@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use process_hub::Partition;
+use process_hub::core::request::CallError as Refusal;
 use process_hub::prelude::*;
 
 use crate::sim::{Cluster, Fault, Faults, Promise, Reached, Simulation};
@@ -64,7 +65,15 @@ async fn forward_calls(cluster: &Cluster) -> BTreeSet<(String, bool)> {
     let errors = calls.errors.lock().unwrap();
     let describe = |(call, error): &(String, CallError)| {
         assert!(error.may_have_been_handled() || !handled.contains(call), "{call} was handled despite {error:?}");
-        (format!("{error:?}").split('(').nth(1).unwrap().to_owned(), handled.contains(call))
+        let name = match error {
+            CallError::Refused(Refusal::Gone(_)) => "Gone",
+            CallError::Refused(Refusal::Locked(_)) => "Locked",
+            CallError::Refused(Refusal::NotFound(_)) => "NotFound",
+            CallError::Refused(Refusal::Overloaded(_)) => "Overloaded",
+            CallError::Refused(Refusal::Timeout(_)) => "Timeout",
+            other => &other.to_string(),
+        };
+        (name.to_owned(), handled.contains(call))
     };
     errors.iter().map(describe).collect()
 }

@@ -11,7 +11,7 @@ use crate::DataDirError;
 use crate::TlsError;
 
 /// A node could not be started. Nothing is left running.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The node's name is invalid.
@@ -79,3 +79,5 @@ pub enum StartError {
     #[error(transparent)]
     Node(StartNodeError),
 }
+
+process_hub_core::debug_as_sentence!(StartError);

@@ -36,7 +36,7 @@ const HEADER_LEN: usize = 12;
 const MAX_BODY_LEN: usize = 256 << 20;
 
 /// Why a block cannot be read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadBlock {
     /// The file ends in the middle of the block.
     #[error("the file ends too early")]
@@ -45,6 +45,8 @@ pub enum BadBlock {
     #[error("{0}")]
     Damaged(&'static str),
 }
+
+crate::debug_as_sentence!(BadBlock);
 
 /// Why a file cannot be read. `V` is the file's version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 use crate::id::{Addr, Boot, Member, NodeId};
 
 /// Why a handshake failed. Send the [`refusal`](super::Handshake::refusal), if there is one, and close the stream.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HandshakeError {
     /// The peer uses another protocol.
@@ -92,6 +92,8 @@ pub enum HandshakeError {
     #[error("the handshake has already ended")]
     Over,
 }
+
+crate::debug_as_sentence!(HandshakeError);
 
 impl HandshakeError {
     /// Whether the cause is a difference in the two nodes' settings.

@@ -19,12 +19,14 @@ pub(super) const HASH_LEN: usize = 32;
 pub struct Cookie(Zeroizing<Vec<u8>>);
 
 /// A text is too short to be a cookie.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a cookie of {len} bytes is too short: give it at least {min}, better 32 random ones", min = Cookie::MIN_LEN)]
 pub struct CookieError {
     /// The length of the rejected cookie, in bytes.
     pub len: usize,
 }
+
+crate::debug_as_sentence!(CookieError);
 
 impl Cookie {
     /// The minimum length of a cookie, in bytes.

@@ -39,7 +39,7 @@ impl<T> fmt::Debug for Streamed<T> {
 }
 
 /// Why a streamed reply is incomplete. No item follows the error.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
     /// The child's instance has ended or moved, or the stream was opened too late or a second time.
@@ -55,3 +55,5 @@ pub enum StreamError {
     #[error(transparent)]
     Closed(#[from] Closed),
 }
+
+process_hub_core::debug_as_sentence!(StreamError);

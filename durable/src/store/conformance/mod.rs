@@ -29,9 +29,11 @@ use super::{Key, Row, StateStore, StoreError, StoreId, StoreTrouble, Version, Wr
 const CLUSTER: &str = "conformance";
 
 /// A store has broken its contract, or has failed during the test.
-#[derive(Clone, Debug, thiserror::Error)]
+#[derive(Clone, thiserror::Error)]
 #[error("{0}")]
 pub struct Violation(String);
+
+process_hub_core::debug_as_sentence!(Violation);
 
 impl From<StoreError> for Violation {
     fn from(error: StoreError) -> Self {

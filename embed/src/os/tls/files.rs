@@ -89,7 +89,7 @@ pub fn stamp(files: &TlsFiles) -> Stamp {
 }
 
 /// A node's files for TLS cannot be used.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
     /// A file is unreadable or invalid.
@@ -109,6 +109,8 @@ pub enum TlsError {
         identity: Identity,
     },
 }
+
+process_hub_core::debug_as_sentence!(TlsError);
 
 /// The rustls configurations for outgoing and incoming links.
 #[derive(Clone, Debug)]

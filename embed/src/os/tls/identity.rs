@@ -67,7 +67,7 @@ impl FromStr for Identity {
 }
 
 /// A text or certificate does not identify a node.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdentityError {
     /// The text does not have the form `processhub://CLUSTER/NODE`.
@@ -80,3 +80,5 @@ pub enum IdentityError {
     #[error("it is not an X.509 certificate: give one of version 3")]
     Certificate,
 }
+
+process_hub_core::debug_as_sentence!(IdentityError);

@@ -61,7 +61,7 @@ struct HubProgress {
 }
 
 /// A data directory cannot be used. Its contents are unchanged.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum DataDirError {
     /// The directory or one of its files cannot be read or written.
@@ -116,6 +116,8 @@ pub enum DataDirError {
         source: StateFileError,
     },
 }
+
+process_hub_core::debug_as_sentence!(DataDirError);
 
 /// Advice for the operator about a file that cannot be restored.
 fn remedy(problem: &SavedFileError) -> &'static str {
