@@ -84,9 +84,50 @@ async fn failed_starts_report_their_reason() {
         .unwrap();
     assert!(result.rollback);
     until("the batch is rolled back", || hub.children().running().is_empty()).await;
-    let none: Vec<ChildSpec> = Vec::new();
-    let refused = hub.start_children(none).await;
-    assert_eq!(refused, Err(StartError::Refused(request::StartError::NoChildren)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_batch_gets_an_empty_result() {
+    let locked = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
+    let guided = HubConfig { distribution: driver::core::config::Distribution::Guided, ..config() };
+    for config in [config(), guided, HubConfig { partition: locked, ..config() }] {
+        let node = node(&Network::default(), "n1", &[]).await;
+        let hub = hub_with(&node, config).await;
+        let no_specs = Vec::<ChildSpec>::new;
+        let no_ids = Vec::<driver::core::id::ChildId>::new;
+
+        let started = hub.start_children(no_specs()).await.unwrap();
+        assert_eq!((started.status, started.started, started.errors), (Status::Ok, vec![], vec![]));
+        let stopped = hub.stop_children(no_ids()).await.unwrap();
+        assert_eq!((stopped.status, stopped.stopped, stopped.errors), (Status::Ok, vec![], vec![]));
+
+        assert_eq!(hub.start_children(no_specs()).initiate().await, Ok(()));
+        assert_eq!(hub.stop_children(no_ids()).initiate().await, Ok(()));
+    }
+}
+
+/// A `main` that returns an error prints its `Debug`.
+#[test]
+fn an_error_from_main_prints_its_sentence_and_its_causes() {
+    fn printed(error: impl Into<Box<dyn std::error::Error>>) -> String {
+        format!("{:?}", error.into())
+    }
+
+    let locked = StartError::from(request::StartError::Locked(config().id));
+    assert_eq!(printed(locked.clone()), locked.to_string());
+    let bad_name = HubId::new("").unwrap_err();
+    assert_eq!(printed(bad_name.clone()), bad_name.to_string());
+    assert_eq!(printed(driver::Closed), "this node was shut down: start a new one");
+
+    #[derive(Debug, thiserror::Error)]
+    #[error("no interface")]
+    struct NoInterface(#[source] std::io::Error);
+
+    let source = std::io::Error::other(NoInterface(std::io::Error::other("the cable is loose")));
+    assert_eq!(
+        printed(driver::StartNodeError::Listen { addr: "n1".into(), source }),
+        "cannot listen at n1: no interface; choose an address of this machine and a port that is free: the cable is loose"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -269,8 +269,6 @@ fn start_refused(error: &StartError) -> ApiError {
     };
 
     let code = match why {
-        // Error `no_children` (400): a batch is empty
-        Why::NoChildren => "no_children",
         // Error `already_started` (409): a child with this id exists
         Why::AlreadyStarted(_) => "already_started",
         // Error `too_large` (400): a spec or its metadata is over the [limit](limits.md#ordinary-children)
@@ -300,7 +298,6 @@ fn stop_refused(error: &StopError) -> ApiError {
 
     let StopError::Refused(why) = error else { return closed() };
     let code = match why {
-        Why::NoChildren => "no_children",
         Why::UnknownHub(_) => "unknown_hub",
         Why::Locked(_) => "locked",
         Why::Joining(_) => "joining",
@@ -316,7 +313,7 @@ fn stop_refused(error: &StopError) -> ApiError {
 /// The HTTP status for the error code of a rejected batch.
 fn http_status_of(code: &str) -> StatusCode {
     match code {
-        "no_children" | "too_large" => StatusCode::BAD_REQUEST,
+        "too_large" => StatusCode::BAD_REQUEST,
         "missing_child_mapping" | "invalid_child_mapping" => StatusCode::BAD_REQUEST,
         "child_mapping_mismatch" | "child_replication_mismatch" => StatusCode::BAD_REQUEST,
         "unknown_hub" => StatusCode::NOT_FOUND,

@@ -15,7 +15,6 @@ pub(super) fn for_command_line(mut error: ErrorRow) -> ErrorRow {
         "unauthorized" => "show the node's token: --token-file FILE",
         "no_store" => "start the nodes with --store URL",
         "bad_id" if error.hint.contains("force it") => "end it with the separator of your ids, or give --id or --force",
-        "no_children" => "name at least one",
         "timeout" if error.hint.contains("allow more time") => "look them up, and allow more time with --timeout",
         _ => return error,
     };

@@ -91,10 +91,8 @@ fn every_error_is_json_with_a_code() {
 
     is(&node.post("/v1/health", &json!({})), 405, "wrong_method");
     is(&node.delete("/v1/members", &none), 405, "wrong_method");
-    is(&node.post(CHILDREN, &json!({"children": []})), 400, "no_children");
     is(&node.post(CHILDREN, &json!({"childs": []})), 400, "malformed_request");
     is(&node.post(CHILDREN, &json!([1, 2])), 400, "malformed_request");
-    is(&node.delete(CHILDREN, &json!({"ids": []})), 400, "no_children");
     is(&node.get("/v1/hubs/other/steering"), 404, "unknown_hub");
 
     is(&node.post("/v1/hubs/other/drain", &json!({})), 404, "unknown_hub");
@@ -278,4 +276,17 @@ fn large_registry_lists_whole_or_paged() {
         paged.extend(page.into_iter().map(|(id, _)| id));
     }
     assert_eq!(paged, whole);
+}
+
+#[test]
+fn an_empty_batch_gets_an_empty_result() {
+    let node = Node::start("n1", &[]);
+    let started = node.post(CHILDREN, &json!({"children": []}));
+    let stopped = node.delete(CHILDREN, &json!({"ids": []}));
+    for ((status, body), list) in [(started, "started"), (stopped, "stopped")] {
+        assert_eq!(
+            (status, &body["status"], &body[list], &body["errors"]),
+            (200, &json!("ok"), &json!([]), &json!([]))
+        );
+    }
 }

@@ -116,7 +116,7 @@ pub enum StopOutcome {
 #[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The batch is empty.
+    /// Never returned: an empty batch gets an empty result. The variant remains so that programs that name it compile.
     #[error("no children were given: name at least one")]
     NoChildren,
     /// Children with these ids already exist, and `check_existing` is on.
@@ -181,7 +181,7 @@ pub enum StartError {
 #[derive(Clone, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
-    /// No ids were given.
+    /// Never returned: an empty batch gets an empty result. The variant remains so that programs that name it compile.
     #[error("no ids were given: name at least one child")]
     NoChildren,
     /// The hub is not open on this node.

@@ -9,7 +9,7 @@ use crate::driver::Reply;
 use crate::id::{ChildId, NodeId};
 use crate::protocol::{Decision, Phase};
 use crate::registry::{Dot, Key, Record, Registry};
-use crate::request::{ChildFailure, ChildMapping, StartError, StartOptions, StartOutcome};
+use crate::request::{ChildFailure, ChildMapping, StartError, StartOptions, StartOutcome, StartResult, Status};
 use crate::requests::{Caller, OpenRequest, RequestNumber, Requests, StartRequest};
 use crate::site::Site;
 use crate::spec::ChildSpec;
@@ -25,6 +25,17 @@ impl Requests {
         options: StartOptions,
         open_requests: usize,
     ) {
+        // An empty batch changes nothing, so it succeeds in any state of the hub.
+        if children.is_empty() {
+            let result = StartResult { status: Status::Ok, started: Vec::new(), errors: Vec::new(), rollback: false };
+            let outcome = if options.wait {
+                StartOutcome::Done(result)
+            } else {
+                StartOutcome::Initiated
+            };
+            return step.reply(caller, Reply::Start(Ok(outcome)));
+        }
+
         let accepted = self.may_accept(site, &children, open_requests);
         if let Err(error) = accepted.and_then(|()| check_mapping(site, &children, options.child_mapping.as_ref())) {
             return step.reply(caller, Reply::Start(Err(error)));
@@ -39,9 +50,6 @@ impl Requests {
     }
 
     fn may_accept(&self, site: &Site, children: &[ChildSpec], open: usize) -> Result<(), StartError> {
-        if children.is_empty() {
-            return Err(StartError::NoChildren);
-        }
         if site.phase == Phase::Leaving {
             return Err(StartError::Leaving);
         }

@@ -10,7 +10,7 @@ use crate::driver::{Effect, Reply};
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Registry, Row};
-use crate::request::{ChildFailure, StartOutcome, StopError, StopOptions, StopOutcome};
+use crate::request::{ChildFailure, StartOutcome, Status, StopError, StopOptions, StopOutcome, StopResult};
 use crate::requests::{Caller, OpenRequest, RequestNumber, Requests, StopRequest, StopSlot};
 use crate::site::Site;
 use crate::step::Step;
@@ -42,11 +42,22 @@ impl Requests {
         options: StopOptions,
         open_requests: usize,
     ) {
-        let refused = match (ids.is_empty(), site.phase, open_requests) {
-            (true, _, _) => Some(StopError::NoChildren),
-            (_, Phase::Leaving, _) => Some(StopError::Leaving),
+        // An empty batch changes nothing, so it succeeds in any state of the hub.
+        if ids.is_empty() {
+            let result = StopResult { status: Status::Ok, stopped: Vec::new(), errors: Vec::new() };
+            let outcome = if options.wait {
+                StopOutcome::Done(result)
+            } else {
+                StopOutcome::Initiated
+            };
+            step.fx.push(Effect::Reply { id, reply: Reply::Stop(Ok(outcome)) });
+            return;
+        }
+
+        let refused = match (site.phase, open_requests) {
+            (Phase::Leaving, _) => Some(StopError::Leaving),
             _ if site.quorum().is_locked() => Some(StopError::Locked(site.config().id.clone())),
-            (_, _, open) if open >= limits::OPEN_REQUESTS => Some(StopError::Overloaded(open)),
+            (_, open) if open >= limits::OPEN_REQUESTS => Some(StopError::Overloaded(open)),
             _ => None,
         };
 

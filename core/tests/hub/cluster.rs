@@ -119,7 +119,6 @@ fn batches_are_refused_continued_or_rolled_back() {
     world.start_ok("n1", 2);
     let again = world.start("n1", vec![spec("c0"), spec("x")], StartOptions::default());
     assert_eq!(again, Err(StartError::AlreadyStarted(vec![id("c0")])));
-    assert_eq!(world.start("n1", vec![], StartOptions::default()), Err(StartError::NoChildren));
 
     let lenient = StartOptions { check_existing: false, ..StartOptions::default() };
     let mixed = world
