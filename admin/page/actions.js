@@ -102,7 +102,7 @@ export function migrate() {
   );
   const options = targets.map(({ name, running }) => h('option', { value: name }, `${name} (${children(running)})`));
   const select = /** @type {HTMLSelectElement} */ (h('select', { id: 'target' }, options));
-  const stay = overview.steering.guided ? 'for good' : 'until that node drains, leaves or is lost';
+  const stay = overview.steering.guided ? 'for good' : 'whenever that node is available';
   const body = targets.length
     ? [
         h('label', { for: 'target' }, 'To the node'),

@@ -83,6 +83,7 @@ fn routes(resources: &Resources) -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/children/{id}/call", post(children::call).layer(middleware::from_fn(continue_trace)))
         .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
         .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
+        .route("/v1/hubs/{hub}/children/{id}/unpin", post(steer::unpin))
         .route("/v1/hubs/{hub}/children/{id}/metadata", post(metadata::change))
         .merge(steering().route_layer(layer_with(resources.node.clone(), steer::check_boot)))
         .merge(page::routes())
@@ -127,7 +128,7 @@ async fn no_such_route(uri: Uri) -> ApiError {
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store, \
                 /maintenance, /snapshot, /archive, /archive/{kind}, /retire/{kind}, /senders/{kind}, /inbox, /inbox-schema, /keep-keys/{kind}, /search/{kind}, /reindex/{kind}, \
                 /call-each/{kind}, /delete-each/{kind}, /erase/{kind}, /activities under \
-                /v1/hubs/{hub}; /call, /events, /explain, /migrate, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
+                /v1/hubs/{hub}; /call, /events, /explain, /migrate, /unpin, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
 
     let hint = format!("{hint}; {SLASH_IN_ID_HINT}");

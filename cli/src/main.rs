@@ -88,6 +88,7 @@ fn run(command: Command) -> failure::Outcome {
         Command::Explain(args) => client::explain(&args),
         Command::Plan(args) => client::plan(&args),
         Command::Migrate(args) => client::migrate(&args),
+        Command::Unpin(args) => client::unpin(&args),
         Command::Cordon(args) => client::cordon(&args),
         Command::Uncordon(args) => client::uncordon(&args),
         Command::Drain(args) => client::drain(&args),

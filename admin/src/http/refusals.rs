@@ -102,6 +102,8 @@ impl From<SteerError> for ApiError {
             Why::SameNode { .. } => (StatusCode::CONFLICT, "same_node"),
             // Error `unreadable` (409): a migration's target cannot read the child's spec
             Why::Unreadable { .. } => (StatusCode::CONFLICT, "unreadable"),
+            // Error `pin_needed` (409): a hub that is guided or has a load balancer cannot remove a pin
+            Why::PinNeeded(_) => (StatusCode::CONFLICT, "pin_needed"),
             // Error `still_here` (409): the node to forget is up
             Why::StillHere(_) => (StatusCode::CONFLICT, "still_here"),
             // Error `draining` (409): the node is already draining
@@ -116,7 +118,7 @@ impl From<SteerError> for ApiError {
             Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
             // Error `not_saved` (507): the command is in effect, but not yet on disk, so a restart may undo it
             Why::NotSaved => (StatusCode::INSUFFICIENT_STORAGE, "not_saved"),
-            // Error `unanswered` (504): some members did not agree to a migration in time; nothing has changed
+            // Error `unanswered` (504): some members did not agree to a migration or to the removal of a pin in time; nothing has changed
             Why::Unanswered(_) => (StatusCode::GATEWAY_TIMEOUT, "unanswered"),
             // Error `timeout` (504): the deadline has passed, but the request may still take effect
             Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),

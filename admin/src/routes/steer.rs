@@ -219,6 +219,23 @@ pub(crate) async fn migrate(
     Ok(Json(MigratedRow { status: Status::Ok, id: id.to_string(), node, pid: pid.to_string() }))
 }
 
+pub(crate) async fn unpin(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    query: Result<Query<WaitParams>, QueryRejection>,
+) -> Result<Json<Done>, ApiError> {
+    let Path((name, id)) = path?;
+    let Query(query) = query?;
+    let hub = hub(&node, &name)?;
+    let id = child_id(&id)?;
+    wait_until_registered(&hub, std::slice::from_ref(&id)).await;
+
+    hub.operator()
+        .unpin(&id, wait_of(query.timeout_ms, DEFAULT_MOVE_TIMEOUT))
+        .await?;
+    Ok(Json(Done { status: Status::Ok, node: node.member().node.to_string() }))
+}
+
 pub(crate) async fn explain(
     State(node): State<NodeHandle>,
     path: Result<Path<(String, String)>, PathRejection>,

@@ -262,6 +262,17 @@ pub(crate) struct MigrateArgs {
     pub(crate) at: HubArgs,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct UnpinArgs {
+    /// The child
+    pub(crate) id: String,
+    /// How long to wait for all members to answer; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "10s")]
+    pub(crate) timeout: u64,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
 /// Arguments of commands that act on one node.
 #[derive(Debug, Args)]
 pub(crate) struct OneNodeArgs {

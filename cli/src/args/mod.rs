@@ -25,7 +25,7 @@ use crate::output;
 pub(crate) use client::{
     CallArgs, ClientArgs, DoctorArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs,
     LabelsArgs, LeaveHubArgs, LsArgs, MetadataArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs,
-    ResetArgs, SettingsArgs, StartArgs, StopArgs, SubscribeArgs, TopArgs, WatchArgs, WeightArgs,
+    ResetArgs, SettingsArgs, StartArgs, StopArgs, SubscribeArgs, TopArgs, UnpinArgs, WatchArgs, WeightArgs,
 };
 pub(crate) use durable::{
     DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableRestore, DurableSearch, MessageChoice,
@@ -164,8 +164,10 @@ pub(crate) enum Command {
     Explain(ExplainArgs),
     /// Show what would move if a node joined, left or changed its weight; changes nothing
     Plan(PlanArgs),
-    /// Move a child to a node
+    /// Move a child to a node, and pin it there
     Migrate(MigrateArgs),
+    /// Remove a child's pin, so that the hub's distribution places it again
+    Unpin(UnpinArgs),
     /// Place no new children on a node; it keeps those it has
     Cordon(OneNodeArgs),
     /// Undo a cordon

@@ -48,7 +48,7 @@ pub(crate) use settings::settings;
 pub(crate) use start::start;
 pub(crate) use steer::{
     cordon, drain, forget, hubs, leave_hub, migrate, pause, plan, reset_cluster_size, resume, set_labels, set_weight,
-    uncordon, undrain,
+    uncordon, undrain, unpin,
 };
 pub(crate) use top::top;
 pub(crate) use transfer::{export, import};

@@ -17,7 +17,7 @@ use crate::api::steering::{
 use crate::api::{Count, Counts, HubRow, MemberRow, RegistryRows};
 use crate::args::{
     ClientArgs, DrainArgs, ForgetArgs, HubArgs, LabelsArgs, LeaveHubArgs, MigrateArgs, OneNodeArgs, PlanArgs,
-    PlanChange, ResetArgs, WeightArgs,
+    PlanChange, ResetArgs, UnpinArgs, WeightArgs,
 };
 use crate::failure::{Failure, Outcome};
 use crate::output::line;
@@ -201,6 +201,19 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Outcome {
     }
 
     line(format_args!("{} runs on {} as {}", moved.id, moved.node, moved.pid));
+    Ok(())
+}
+
+/// Runs `process-hub unpin`: leaves a child's placement to the hub's distribution.
+pub(crate) fn unpin(args: &UnpinArgs) -> Outcome {
+    let hub = resolve_hub(&args.at)?;
+    let path = format!("/children/{}/unpin?timeout_ms={}", encode_segment(&args.id), args.timeout);
+    let done: Done = hub.post(&path, &json!({}), Duration::from_millis(args.timeout))?;
+    if args.at.client.json {
+        return print_json(&done);
+    }
+
+    line(format_args!("{} has no pin: the hub's distribution places it", args.id));
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, places, start_counters};
+use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, places, settled, start_counters};
 use crate::support::http::refused;
 use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
@@ -299,4 +299,20 @@ fn cluster_size_reset_requires_quorum_strategy() {
         when(hubs[0].get("locked").is_none(), hubs)
     });
     start_counters(&alone, "c", 2);
+}
+
+#[test]
+fn unpin_returns_a_migrated_child_to_its_owner() {
+    let [n1, n2] = cluster(["n1", "n2"]);
+    start_counters(&n1, "c", 1);
+    let owner = settled(&[&n1, &n2], 1)["c0"].0.clone();
+    let other = if owner == "n1" { "n2" } else { "n1" };
+    assert_prints(&n1, &["migrate", "c0", other], "c0 runs on");
+
+    assert_prints(&n2, &["unpin", "c0"], "c0 has no pin");
+    until("the child is back", || count_on(&n1, &owner).and_then(|count| when(count == 1, count.to_string())));
+    refused(&n1.post(&format!("{CHILDREN}/nobody/unpin"), &json!({})), 404, "unknown_child");
+
+    assert_prints(&n1, &["settings", "--set", "distribution=guided"], "");
+    refused(&n1.post(&format!("{CHILDREN}/c0/unpin"), &json!({})), 409, "pin_needed");
 }

@@ -18,8 +18,8 @@ use crate::spec::{Labels, Role};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Steer {
-    /// Move a child to a node and keep it there while that node is available. Answered by [`Steered::Migrated`] once a
-    /// copy runs there.
+    /// Move a child to a node, and pin it there: it runs on that node whenever the node is available, until
+    /// [`Steer::Unpin`]. Answered by [`Steered::Migrated`] once a copy runs there.
     Migrate {
         /// The child.
         id: ChildId,
@@ -41,7 +41,7 @@ pub enum Steer {
     /// Undoes a drain: this node owns children again.
     Undrain,
     /// Set this node's relative share under consistent hashing, from 0 (no children) to [`crate::hashing::MAX_WEIGHT`].
-    /// Children move accordingly.
+    /// Children move accordingly. Other distributions never choose a node of weight 0, but a mapping may name one.
     Weight(u32),
     /// Replace this node's labels. Children that require a removed label move, or wait for a node that has it.
     Labels(Labels),
@@ -100,6 +100,14 @@ pub enum Steer {
         labels: Labels,
         /// True to add the labels to this node, false to remove them.
         on: bool,
+    },
+    /// Remove a child's pin, if it has one, so that the distribution places the child again. Answered by
+    /// [`Steered::Done`] once the pin is removed. The child then moves as in any rebalancing.
+    Unpin {
+        /// The child.
+        id: ChildId,
+        /// How long to wait for all members to answer.
+        timeout: Duration,
     },
 }
 
@@ -202,6 +210,11 @@ pub enum SteerError {
          its log"
     )]
     NotSaved,
+    /// The hub is guided or has a load balancer, so a child without a pin would have no node. Nothing changed.
+    #[error(
+        "child `{0}` keeps its pin, because its hub's distribution places children only by pins: migrate it instead"
+    )]
+    PinNeeded(ChildId),
 }
 
 crate::debug_as_sentence!(SteerError);

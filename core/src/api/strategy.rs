@@ -20,7 +20,8 @@ use crate::spec::{ChildSpec, Labels};
 pub struct Candidate {
     /// Its name.
     pub node: NodeId,
-    /// Its share of the children, relative to other members. The normal weight is 1.
+    /// Its share of the children, relative to other members. The normal weight is 1. A distribution is never offered a
+    /// member of weight 0.
     pub weight: u32,
     /// Its labels.
     pub labels: Labels,

@@ -1,8 +1,10 @@
 //! Routes operators' requests to the parts, and saves those that must outlast a restart.
 
+use core::time::Duration;
+
 use crate::coordinator::Hub;
 use crate::hashing::MAX_WEIGHT;
-use crate::id::RequestId;
+use crate::id::{ChildId, NodeId, RequestId};
 use crate::protocol::Phase;
 use crate::spec::Labels;
 use crate::steering::{Steer, SteerError, Steered};
@@ -21,27 +23,29 @@ impl Hub {
                 Ok(())
             }
             _ if self.site.phase == Phase::Leaving => Err(SteerError::Leaving),
-            Steer::Migrate { .. } | Steer::Drain { .. } if self.site.quorum().is_locked() => {
+            Steer::Migrate { .. } | Steer::Unpin { .. } | Steer::Drain { .. } if self.site.quorum().is_locked() => {
                 Err(SteerError::Locked(self.site.config().id.clone()))
             }
             // Reject these requests while joining. The node does not know the hub's current state yet, such as the
             // latest pause, so its change could lose to an earlier change with a higher version.
-            Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. }
+            Steer::Migrate { .. }
+            | Steer::Unpin { .. }
+            | Steer::Pause
+            | Steer::Resume
+            | Steer::Set { .. }
+            | Steer::Unset { .. }
                 if self.site.phase == Phase::Joining =>
             {
                 Err(SteerError::Joining(self.site.config().id.clone()))
             }
-            Steer::Migrate { id: child, to, timeout } => {
-                let deadline = step.now + timeout;
-                let open = self.open_requests();
-                let begun = self
-                    .placement
-                    .migrate(step, &self.site, &mut self.outbox, id, &child, to, deadline, open);
-                match begun {
-                    Ok(()) => return,
-                    Err(error) => Err(error),
-                }
-            }
+            Steer::Migrate { id: child, to, timeout } => match self.begin_move(step, id, &child, Some(to), timeout) {
+                Ok(()) => return,
+                Err(error) => Err(error),
+            },
+            Steer::Unpin { id: child, timeout } => match self.begin_move(step, id, &child, None, timeout) {
+                Ok(()) => return,
+                Err(error) => Err(error),
+            },
             Steer::Drain { deadline } => match self.drain(step) {
                 Ok(()) => return self.placement.await_drain(id, step.now + deadline),
                 Err(error) => Err(error),
@@ -120,6 +124,20 @@ impl Hub {
             }
             done => step.answer_operator(id, done.map(|()| Steered::Done)),
         }
+    }
+
+    fn begin_move(
+        &mut self,
+        step: &mut Step<'_>,
+        caller: RequestId,
+        child: &ChildId,
+        to: Option<NodeId>,
+        timeout: Duration,
+    ) -> Result<(), SteerError> {
+        let deadline = step.now + timeout;
+        let open = self.open_requests();
+        self.placement
+            .migrate(step, &self.site, &mut self.outbox, caller, child, to, deadline, open)
     }
 
     fn set_weight(&mut self, step: &mut Step<'_>, weight: u32) -> Result<(), SteerError> {

@@ -30,7 +30,7 @@ impl Migrations {
         act: &Act,
         is_refused: impl FnOnce() -> bool,
     ) -> bool {
-        let takes = |seat: &ViewMember| seat.can_own() && !seat.attributes.cordoned && seat.attributes.weight > 0;
+        let takes = |seat: &ViewMember| seat.has_share() && !seat.attributes.cordoned;
         self.awaits_takers_until.is_some()
             && (mine.state, act) == (RowState::Running, &Act::End(StopReason::Leaving))
             && site.move_settings(key).hands_over

@@ -78,7 +78,8 @@ impl Peers {
         let Some(peer) = self.of(member) else {
             return TakeoverAbility::Unable(NotTaking::NotInHub);
         };
-        let by_weight = config.distribution == Distribution::ConsistentHashing;
+        // A mapping may name a node of weight 0.
+        let by_weight = config.distribution != Distribution::Guided;
         TakeoverAbility::Unable(match (peer.mismatched_settings(), peer.phase()) {
             (Some(fields), _) => NotTaking::OtherSettings(fields.clone()),
             (None, None) => NotTaking::NotInHub,

@@ -19,13 +19,14 @@ pub(crate) enum Stage {
     Pinned(Assignment),
 }
 
-/// A child on its way to the node that an operator chose.
+/// A child on its way to the node that an operator chose, or whose pin an operator removes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct PendingMove {
     pub(super) caller: RequestId,
     pub(super) key: Key,
     pub(super) dot: Dot,
-    pub(super) to: NodeId,
+    /// `None` removes the pin.
+    pub(super) to: Option<NodeId>,
     pub(super) stage: Stage,
     pub(super) deadline: Time,
 }

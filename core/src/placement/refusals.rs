@@ -307,7 +307,7 @@ impl Placement {
         };
 
         let others = || site.view.members().iter().filter(|(node, _)| **node != site.me.node);
-        let is_open = |seat: &ViewMember| seat.can_own() && !seat.attributes.cordoned && seat.attributes.weight > 0;
+        let is_open = |seat: &ViewMember| seat.has_share() && !seat.attributes.cordoned;
         let may_go_anywhere =
             site.config().distribution == Distribution::ConsistentHashing && !site.registry.has_constrained_starts();
         let has_sure_taker = may_go_anywhere && others().any(|(node, seat)| is_open(seat) && !refuses(node));

@@ -1,13 +1,14 @@
-//! Operator requests: move a child, or drain this node.
+//! Operator requests: move a child, remove its pin, or drain this node.
 
 use alloc::vec::Vec;
 
 use crate::config::{Distribution, limits};
+use crate::hashing::Subject;
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::placement::Placement;
 use crate::placement::moves::{PendingMove, Stage};
 use crate::protocol::{Assignment, RowState};
-use crate::registry::{Dot, Key, Row};
+use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
 use crate::steering::{SteerError, Steered};
 use crate::step::Step;
@@ -25,8 +26,11 @@ impl PendingMove {
         let subject = record
             .and_then(|record| record.placement_subject(&self.key))
             .ok_or_else(superseded)?;
-        if !site.view.can_own(&self.to, &subject) {
-            return Err(SteerError::NotAMember(self.to.clone()));
+        match &self.to {
+            Some(to) if !site.view.can_own(to, &subject) => return Err(SteerError::NotAMember(to.clone())),
+            Some(_) => {}
+            // The distribution may have changed since the request.
+            None => site.check_can_unpin(&self.key.id)?,
         }
 
         // A stale node may lack a later pin, which would outrank the new one.
@@ -38,10 +42,12 @@ impl PendingMove {
             };
         }
 
+        let Some(to) = &self.to else { return Ok(Some(Vec::new())) };
+
         // Keep absent nodes in the child's pin as far as there is room: under the guided distribution no other node
         // replaces them.
         let pinned = subject.assigned.map_or(&[][..], |assigned| &assigned.nodes);
-        let mut nodes = Vec::from([self.to.clone()]);
+        let mut nodes = Vec::from([to.clone()]);
         for node in site.view.owners(&subject).into_iter().chain(pinned) {
             if nodes.len() < site.view.wanted_copy_count().max(pinned.len()) && !nodes.contains(node) {
                 nodes.push(node.clone());
@@ -60,17 +66,17 @@ impl PendingMove {
             return Some(Err(SteerError::Superseded(id)));
         }
 
-        let serves = |row: &&Row| {
-            row.state == RowState::Running && registry.is_visible(row.host) && *registry.node_of(row) == self.to
-        };
+        let Some(to) = &self.to else { return Some(Ok(Steered::Done)) };
+        let serves =
+            |row: &&Row| row.state == RowState::Running && registry.is_visible(row.host) && registry.node_of(row) == to;
         let record = registry.record(&self.key)?;
         if let Some(row) = record.rows().iter().find(serves) {
             return Some(Ok(Steered::Migrated(registry.pid(row))));
         }
 
         // The target has begun to leave or to drain, or is lost.
-        if !site.view.can_own(&self.to, &record.placement_subject(&self.key)?) {
-            return Some(Err(SteerError::NotAMember(self.to.clone())));
+        if !site.view.can_own(to, &record.placement_subject(&self.key)?) {
+            return Some(Err(SteerError::NotAMember(to.clone())));
         }
         (self.deadline <= now).then_some(Err(SteerError::Timeout(id)))
     }
@@ -86,9 +92,20 @@ impl Site {
         if self.has_taker() { Ok(()) } else { Err(SteerError::NoTargetNodes) }
     }
 
+    /// Checks that the distribution has owners for a child without a pin.
+    fn check_can_unpin(&self, child: &ChildId) -> Result<(), SteerError> {
+        match self.config().distribution {
+            Distribution::ConsistentHashing | Distribution::Custom(_) => Ok(()),
+            Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => {
+                Err(SteerError::PinNeeded(child.clone()))
+            }
+        }
+    }
+
     /// Whether another member takes children.
     pub(crate) fn has_taker(&self) -> bool {
-        let by_weight = self.config().distribution == Distribution::ConsistentHashing;
+        // A mapping may name a node of weight 0.
+        let by_weight = self.config().distribution != Distribution::Guided;
         let takes = |(node, seat): (&NodeId, &ViewMember)| {
             let share = !by_weight || seat.attributes.weight > 0;
             *node != self.me.node && seat.can_own() && !seat.attributes.cordoned && share
@@ -99,7 +116,8 @@ impl Site {
 
 impl Placement {
     /// Pins a child to a node once all members have acknowledged a probe, which shows that they are reachable. The
-    /// child's home then moves it, and the caller is answered when the child serves on that node.
+    /// child's home then moves it, and the caller is answered when the child serves on that node. Without a target, the
+    /// pin is removed in the same way, and the caller is answered at once.
     #[expect(clippy::too_many_arguments, reason = "the fields of one request")]
     pub(crate) fn migrate(
         &mut self,
@@ -108,7 +126,7 @@ impl Placement {
         outbox: &mut Outbox,
         caller: RequestId,
         child: &ChildId,
-        to: NodeId,
+        to: Option<NodeId>,
         deadline: Time,
         open_requests: usize,
     ) -> Result<(), SteerError> {
@@ -118,18 +136,9 @@ impl Placement {
         let start = record.winner().ok_or_else(not_found)?;
         let subject = record.placement_subject(&key).ok_or_else(not_found)?;
 
-        if !site.view.can_own(&to, &subject) {
-            return Err(SteerError::NotAMember(to));
-        }
-        if let Some(reason) = self.unreadable_reason_on(site, &to, &key) {
-            return Err(SteerError::Unreadable { id: child.clone(), node: to, reason });
-        }
-
-        // A cordoned node starts a copy only if the child is pinned to it, even if it is already the owner.
-        let needs_pin =
-            site.view.is_cordoned_for(&to, &subject) && site.claims(record).iter().all(|claim| *claim.node != to);
-        if site.view.owner(&subject) == Some(&to) && !needs_pin {
-            return Err(SteerError::SameNode { id: child.clone(), node: to });
+        match &to {
+            Some(to) => self.check_target(site, &key, record, &subject, to)?,
+            None => site.check_can_unpin(child)?,
         }
         if open_requests >= limits::OPEN_REQUESTS {
             return Err(SteerError::Overloaded(open_requests));
@@ -144,18 +153,51 @@ impl Placement {
         Ok(())
     }
 
-    /// The child of a move, and the nodes to pin it to, once all members have answered the probe. Fails the move if it
-    /// cannot go on.
+    /// Checks that `to` can take the child, and does not have it yet.
+    fn check_target(
+        &self,
+        site: &Site,
+        key: &Key,
+        record: &Record,
+        subject: &Subject<'_>,
+        to: &NodeId,
+    ) -> Result<(), SteerError> {
+        if !site.view.can_own(to, subject) {
+            return Err(SteerError::NotAMember(to.clone()));
+        }
+        if let Some(reason) = self.unreadable_reason_on(site, to, key) {
+            return Err(SteerError::Unreadable { id: key.id.clone(), node: to.clone(), reason });
+        }
+
+        // A cordoned node starts a copy only if the child is pinned to it, even if it is already the owner.
+        let needs_pin =
+            site.view.is_cordoned_for(to, subject) && site.claims(record).iter().all(|claim| claim.node != to);
+        if site.view.owner(subject) == Some(to) && !needs_pin {
+            return Err(SteerError::SameNode { id: key.id.clone(), node: to.clone() });
+        }
+
+        Ok(())
+    }
+
+    /// The child of a move, and the nodes to pin it to, once all members have answered the probe. Answers a move that
+    /// cannot go on, or that has nothing to change.
     pub(crate) fn pin_when_probed(&mut self, step: &mut Step<'_>, site: &Site, dot: Dot) -> Option<(Key, Vec<NodeId>)> {
         let moving = self.moves.pending.get_mut(dot)?;
-        match moving.nodes_to_pin(step.now, site) {
-            Ok(nodes) => nodes.map(|nodes| (moving.key.clone(), nodes)),
-            Err(error) => {
-                let failed = self.moves.pending.remove(dot)?;
-                step.answer_operator(failed.caller, Err(error));
-                None
-            }
-        }
+        let is_pinned = || {
+            site.registry
+                .assignment(&moving.key, dot)
+                .is_some_and(|pin| !pin.nodes.is_empty())
+        };
+        let answer = match moving.nodes_to_pin(step.now, site) {
+            // An empty pin would only burden the registry.
+            Ok(Some(nodes)) if nodes.is_empty() && !is_pinned() => Ok(Steered::Done),
+            Ok(nodes) => return nodes.map(|nodes| (moving.key.clone(), nodes)),
+            Err(error) => Err(error),
+        };
+
+        let ended = self.moves.pending.remove(dot)?;
+        step.answer_operator(ended.caller, answer);
+        None
     }
 
     /// Answers an operator's move if it has ended.
@@ -170,10 +212,11 @@ impl Placement {
         };
         let outcome = moving.outcome(step.now, site);
         let key = moving.key.clone();
-        let node = moving.to.clone();
+        let to = moving.to.clone();
         let refusal = || {
+            let node = to?;
             let reason = self.refusal_of(site, &node, &key)?;
-            Some(Err(SteerError::Unreadable { id: key.id.clone(), node: node.clone(), reason }))
+            Some(Err(SteerError::Unreadable { id: key.id.clone(), node, reason }))
         };
 
         let Some(end) = outcome.or_else(refusal) else { return };

@@ -51,7 +51,8 @@ pub struct Assignment {
     pub version: u64,
     /// The node that wrote this pin.
     pub by: NodeId,
-    /// The assigned nodes. Placement skips those that cannot own children in the current view.
+    /// The assigned nodes. Placement skips those that cannot own children in the current view. An empty list stands for
+    /// a removed pin: it outranks the earlier pins, and leaves all copies to the distribution.
     #[serde(with = "bounded::list")]
     pub nodes: Vec<NodeId>,
     /// Whether the pin was written under a distribution that replaces absent nodes. Under the guided distribution,

@@ -59,6 +59,11 @@ impl ViewMember {
         self.phase == Phase::Ready && !self.attributes.draining
     }
 
+    /// Whether a distribution may choose the member. A pin can also name a member of weight 0.
+    pub(crate) fn has_share(&self) -> bool {
+        self.can_own() && self.attributes.weight > 0
+    }
+
     /// Whether the member counts towards a quorum: it is ready, or was before it began to leave.
     pub(crate) fn counts_for_quorum(&self) -> bool {
         self.phase == Phase::Ready || (self.phase == Phase::Leaving && self.attributes.seniority > 0)
@@ -323,7 +328,7 @@ impl View {
         }
 
         if matches!(self.distribution, Distribution::Custom(_)) {
-            self.candidates = members.iter().filter(|(_, seat)| seat.can_own()).map(candidate).collect();
+            self.candidates = members.iter().filter(|(_, seat)| seat.has_share()).map(candidate).collect();
         }
         self.shards.spread(&self.ring, &members);
         self.hash = hash_of(&members, self.pause.as_ref());
@@ -434,7 +439,10 @@ impl View {
     fn owners_by_distribution(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
         match &self.distribution {
             Distribution::ConsistentHashing => self.ring_owners(subject, copies),
+            // A strategy may rely on having a member to choose.
+            Distribution::Custom(_) if self.candidates.is_empty() => Owners::new(),
             Distribution::Custom(strategy) => {
+                let copies = copies.min(self.candidates.len());
                 let nodes = subject.spec.map(|spec| strategy.owners(spec, &self.candidates, copies));
                 self.owners_among(&nodes.unwrap_or_default(), subject.required_labels(), copies)
             }
@@ -499,13 +507,13 @@ impl View {
         self.owners(subject).first().copied()
     }
 
-    /// The members that can accept this child and are not cordoned, in the ring's order of preference.
+    /// The members that can accept this child, have a weight and are not cordoned, in the ring's order of preference.
     pub(crate) fn eligible_owners(&self, subject: &Subject<'_>) -> Owners<'_> {
         let takes = |node: &&NodeId| {
             let fits = |labels| self.members[*node].attributes.labels.cover(labels);
             self.members
                 .get(*node)
-                .is_some_and(|seat| seat.can_own() && !seat.attributes.cordoned)
+                .is_some_and(|seat| seat.has_share() && !seat.attributes.cordoned)
                 && subject.required_labels().is_none_or(fits)
         };
 

@@ -12,7 +12,7 @@ use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StartError, StartOptions, Status};
 use process_hub_core::spec::{ChildSpec, Labels};
 use process_hub_core::steering::{Change, Obstacle, Rule, Steer, SteerError, Steered};
-use process_hub_core::strategy::Tolerate;
+use process_hub_core::strategy::{Candidate, Distribute, Tolerate};
 
 use crate::world::{World, hub_id, id, node, spec};
 
@@ -46,6 +46,10 @@ impl World {
 
     fn migrate(&mut self, at: &str, child: &str, to: &str) -> Result<Steered, SteerError> {
         self.steer(at, Steer::Migrate { id: id(child), to: node(to), timeout: Duration::from_secs(10) })
+    }
+
+    fn unpin(&mut self, at: &str, child: &str) -> Result<Steered, SteerError> {
+        self.steer(at, Steer::Unpin { id: id(child), timeout: Duration::from_secs(10) })
     }
 
     fn host_of(&self, child: &str) -> Vec<NodeId> {
@@ -244,6 +248,127 @@ fn migrated_child_stays_until_node_is_lost() {
     let at = world.host_of("c7")[0].clone();
     let same = Err(SteerError::SameNode { id: id("c7"), node: at.clone() });
     assert_eq!(world.migrate(other, "c7", at.as_str()), same);
+}
+
+/// Thirty children on three nodes, of which `c7` is pinned away from its owner. Returns that owner and the pinned node.
+fn with_a_pin() -> (World, NodeId, &'static str) {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    world.start_ok("n1", 30);
+
+    let owner = world.host_of("c7")[0].clone();
+    let pinned = ["n2", "n3"].into_iter().find(|name| node(name) != owner).unwrap();
+    world.migrate("n1", "c7", pinned).unwrap();
+    (world, owner, pinned)
+}
+
+#[test]
+fn a_pin_outlives_the_restart_of_its_node_until_it_is_removed() {
+    let (mut world, owner, pinned) = with_a_pin();
+    let restart = |world: &mut World, boot| {
+        world.crash(pinned);
+        world.run_for(1_000);
+        world.join(pinned, boot, false);
+        world.run_for(2_000);
+        world.assert_converged(30);
+    };
+    restart(&mut world, 2);
+    assert_eq!(world.host_of("c7"), [node(pinned)]);
+
+    assert_eq!(world.unpin("n1", "c7"), Ok(Steered::Done));
+    world.run_for(1_000);
+    assert_eq!(world.host_of("c7"), std::slice::from_ref(&owner));
+
+    restart(&mut world, 3);
+    assert_eq!(world.host_of("c7"), [owner]);
+    for hub in world.hubs.values() {
+        assert!(matches!(hub.explain(&id("c7")).unwrap().rule, Rule::Ring { .. }));
+    }
+
+    world.migrate("n1", "c7", pinned).unwrap();
+    assert_eq!(world.host_of("c7"), [node(pinned)]);
+}
+
+#[test]
+fn a_removed_pin_does_not_return_with_a_node_that_was_cut_off() {
+    let (mut world, owner, pinned) = with_a_pin();
+    let others: Vec<_> = ["n1", "n2", "n3"].into_iter().filter(|name| *name != pinned).collect();
+    world.partition(&[pinned], &others);
+    world.run_for(1_000);
+    assert_eq!(world.unpin("n1", "c7"), Ok(Steered::Done));
+
+    world.heal();
+    world.run_for(5_000);
+    world.assert_converged(30);
+    assert_eq!(world.host_of("c7"), [owner]);
+}
+
+#[test]
+fn unpin_leaves_other_children_alone() {
+    let (mut world, ..) = with_a_pin();
+    let before = world.hosts();
+    assert_eq!(world.unpin("n1", "c8"), Ok(Steered::Done));
+    assert_eq!(world.unpin("n1", "nobody"), Err(SteerError::NotFound(id("nobody"))));
+    world.run_for(1_000);
+    assert_eq!(world.hosts(), before);
+}
+
+#[test]
+fn a_distribution_that_places_by_pins_keeps_them() {
+    for (config, options) in [(guided(), mapped(&[("a", &["n2"])])), (balanced(), StartOptions::default())] {
+        let mut world = World::with(&["n1", "n2"], config);
+        world.start("n1", vec![spec("a")], options).unwrap();
+        let before = world.hosts();
+
+        assert_eq!(world.unpin("n1", "a"), Err(SteerError::PinNeeded(id("a"))));
+        world.run_for(1_000);
+        assert_eq!(world.hosts(), before);
+    }
+}
+
+/// A distribution that ignores weights, and relies on having a member.
+struct LastByName;
+
+impl Distribute for LastByName {
+    fn name(&self) -> &'static str {
+        "last-by-name"
+    }
+
+    fn owners(&self, _: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
+        vec![members.last().unwrap().node.clone()]
+    }
+}
+
+#[test]
+fn no_distribution_chooses_a_node_of_weight_zero() {
+    let custom = HubConfig {
+        distribution: Distribution::Custom(Arc::new(LastByName)),
+        ..HubConfig::new(hub_id())
+    };
+    for config in [balanced(), custom] {
+        let mut world = World::with(&["n1", "n2", "n3"], config);
+        world.steer("n3", Steer::Weight(0)).unwrap();
+        world.start_ok("n1", 12);
+        assert_eq!(world.count("n3"), 0);
+
+        world.crash("n2");
+        world.run_for(2_000);
+        assert_eq!((world.count("n1"), world.count("n3")), (12, 0));
+        let drain = Steer::Drain { deadline: Duration::from_secs(1) };
+        assert_eq!(world.steer("n1", drain), Err(SteerError::NoTargetNodes));
+
+        world.migrate("n1", "c0", "n3").unwrap();
+        world.steer("n1", Steer::Weight(0)).unwrap();
+        world.run_for(2_000);
+        assert_eq!((world.count("n1"), world.count("n3")), (11, 1), "children stay while no node has a weight");
+    }
+}
+
+#[test]
+fn a_mapping_may_name_a_node_of_weight_zero() {
+    let mut world = World::with(&["n1", "n2"], guided());
+    world.steer("n2", Steer::Weight(0)).unwrap();
+    let result = world.start("n1", vec![spec("a")], mapped(&[("a", &["n2"])])).unwrap();
+    assert_eq!((result.status, world.host_of("a")), (Status::Ok, vec![node("n2")]));
 }
 
 #[test]

@@ -42,8 +42,9 @@ impl Operator<'_> {
         self.hub.0.kinds.get(kind).map(|kind| kind.restart())
     }
 
-    /// Moves a child to a node, waits up to `timeout` until a copy runs there, and returns that copy. The child stays
-    /// there until that node drains, leaves or is lost; then the hub's distribution strategy places it again.
+    /// Moves a child to a node, waits up to `timeout` until a copy runs there, and returns that copy. The child is
+    /// pinned to that node until [`Operator::unpin`] or its stop. While the node drains or is down, the hub's
+    /// distribution strategy places the child, which then returns, also after the node's restart.
     ///
     /// # Errors
     /// [`NotFound`](process_hub_core::steering::SteerError::NotFound),
@@ -60,6 +61,17 @@ impl Operator<'_> {
             Steered::Migrated(pid) => Ok(pid),
             _ => Err(Closed.into()),
         }
+    }
+
+    /// Removes a child's pin, so that the hub's distribution strategy places the child again. Waits up to `timeout` for
+    /// all members to answer, but not for the child's move. A child without a pin stays as it is.
+    ///
+    /// # Errors
+    /// [`PinNeeded`](process_hub_core::steering::SteerError::PinNeeded) in a hub that is guided or has a load balancer,
+    /// `NotFound`, `Joining`, `Leaving`, `Locked`, `Overloaded`, `Unanswered`: nothing changed. `Superseded`: another
+    /// decision about the child won meanwhile.
+    pub async fn unpin(self, id: &ChildId, timeout: Duration) -> Result<(), SteerError> {
+        self.steer(Steer::Unpin { id: id.clone(), timeout }).await.map(drop)
     }
 
     /// Cordons this node: the hub places no new children on it, but it keeps the children it has. Repeating the command

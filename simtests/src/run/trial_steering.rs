@@ -116,11 +116,9 @@ impl Run {
         }
 
         let nodes = hub.steering().nodes;
-        let by_weight = hub.config().distribution == Distribution::ConsistentHashing;
-        let share = |weight: u32| !by_weight || weight > 0;
         let free = nodes
             .iter()
-            .filter(|(_, node)| !node.cordoned && !node.draining && share(node.weight));
+            .filter(|(_, node)| !node.cordoned && !node.draining && node.weight > 0);
         let free: BTreeSet<NodeId> = free.map(|(name, _)| name.clone()).collect();
         if free.len() < hub.copies() {
             return;

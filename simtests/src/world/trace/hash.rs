@@ -247,6 +247,7 @@ enums! {
     Steer {
         0 Migrate { id, to, timeout }, 1 Cordon, 2 Uncordon, 3 Drain { deadline }, 4 Undrain, 5 Weight(weight),
         6 Labels(labels), 7 Pause, 8 Resume, 9 Forget { node }, 12 Set { name, value }, 13 Unset { name },
+        14 Unpin { id, timeout },
     }
     Change { 0 Join { node, weight, labels }, 1 Leave(node), 2 Weight { node, weight }, }
 }
@@ -317,7 +318,7 @@ enums! {
         0 UnknownHub(hub), 1 NotFound(id), 2 NotAMember(node), 3 SameNode { id, node }, 4 Draining, 5 Joining(hub), 6 Leaving,
         7 NoTargetNodes, 8 Locked(hub), 9 Timeout(id), 10 Unanswered(id), 11 TooHeavy(weight), 12 BadLabels,
         13 Superseded(id), 14 StillHere(node), 15 UnknownName(node), 16 Overloaded(count), 17 Unreadable { id, node, reason },
-        18 BadSetting(error), 19 Hindered(hindrance), 20 NotSaved,
+        18 BadSetting(error), 19 Hindered(hindrance), 20 NotSaved, 21 PinNeeded(id),
     }
     Hindrance {
         0 OtherWishes(nodes), 1 MembersLost(nodes), 2 NodesAway(count), 3 OlderRelease(nodes), 4 Locked,
