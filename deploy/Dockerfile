@@ -1,6 +1,10 @@
 # The program `process-hub`, run by an unprivileged user. Build it in the repository's root:
 #
 #   docker build --file deploy/Dockerfile --tag process-hub:0.1.0 .
+#
+# Docker kills a container 10 s after SIGTERM, which is less than a leave may take. An image cannot change that, so:
+#
+#   docker run --stop-timeout 70 process-hub:0.1.0 node --name n1 --leave-timeout 60
 
 FROM rust:1.95-slim-bookworm AS build
 WORKDIR /source

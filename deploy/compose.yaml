@@ -40,7 +40,10 @@ x-node: &node
     - --leave-timeout=60
   environment:
     PROCESS_HUB_TOKEN_FILE: /etc/process-hub/token
-  # Longer than --leave-delay and --leave-timeout together.
+    # For a program of your own, whose `NodeBuilder::run` reads them. `process-hub` takes flags instead.
+    PROCESS_HUB_LEAVE_DELAY: 2s
+    PROCESS_HUB_LEAVE_TIMEOUT: 60s
+  # Longer than the leave's delay and timeout together.
   stop_grace_period: 70s
   restart: unless-stopped
 

@@ -20,7 +20,7 @@ const START_EXTENSION: Duration = Duration::from_secs(90);
 /// A notification.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Notification<'a> {
-    /// The node works, but is not ready yet. A restart would not help, and would hide the reason.
+    /// The node works, but is not ready yet.
     Starting(NotReady),
     /// The node is up, with this status text.
     Ready(&'a str),
@@ -34,6 +34,12 @@ pub(crate) enum Notification<'a> {
 pub(crate) fn notify(word: Notification<'_>) {
     let Some(socket) = std::env::var_os(SOCKET_VARIABLE) else { return };
     let text = match word {
+        // The boot waits for this start, and a name may never resolve. So systemd's own timeout fails the start. The
+        // node must not claim to be ready instead: a roll would go on, although nothing has tried this release.
+        Notification::Starting(why @ (NotReady::LookingUp | NotReady::LookUpFailed)) => {
+            format!("STATUS=not ready: {why}\n")
+        }
+        // A restart would not help, and would hide the reason.
         Notification::Starting(why) => {
             format!("STATUS=not ready: {why}\nEXTEND_TIMEOUT_USEC={}\n", START_EXTENSION.as_micros())
         }

@@ -1,11 +1,15 @@
 """Checks the chart and the compose file without starting anything."""
 
 import json
+import re
 import tomllib
 import unittest
 from typing import Any
 
 from sandbox import CHART, DEPLOY, USER, instruction, run
+
+# The default of --leave-delay, in seconds.
+DEFAULT_DELAY = 2
 
 # Values that together take every branch of the templates.
 VARIANTS: list[dict[str, Any]] = [
@@ -65,6 +69,12 @@ def compose() -> Any:
     )
 
 
+def seconds_of(setting: str, text: str) -> int:
+    """The number of a setting that the text has once."""
+    [seconds] = re.findall(rf"{setting}[:= ]+(\d+)", text)
+    return int(seconds)
+
+
 class Files(unittest.TestCase):
     def test_chart_passes_lint(self) -> None:
         for values in VARIANTS:
@@ -106,6 +116,32 @@ class Files(unittest.TestCase):
         for values, seconds in cases:
             rendered = render(values, "--show-only=templates/statefulset.yaml")
             self.assertIn(f"\n  minReadySeconds: {seconds}\n", rendered)
+
+    def test_the_probe_waits_where_kubernetes_ignores_min_ready_seconds(self) -> None:
+        for version in ["1.27.0", "v1.33.4-gke.1"]:
+            self.assertIn(" successThreshold: 16\n", render({}, f"--kube-version={version}"))
+            self.assertIn(" successThreshold: 1\n", render({"minReadySeconds": 0}, f"--kube-version={version}"))
+        for version in ["1.34.0", "v1.34.3-eks-1"]:
+            self.assertNotIn("successThreshold", render({}, f"--kube-version={version}"))
+
+    def test_the_chart_passes_its_times_to_a_program_of_your_own(self) -> None:
+        rendered = render({"args": ["--fast"], "leaveDelay": 7, "leaveTimeout": 300})
+        self.assertIn('{ name: PROCESS_HUB_LEAVE_DELAY, value: "7s" }', rendered)
+        self.assertIn('{ name: PROCESS_HUB_LEAVE_TIMEOUT, value: "300s" }', rendered)
+
+    def test_the_unit_and_the_compose_file_pass_times_that_fit_their_grace(self) -> None:
+        for file, grace in [("compose.yaml", "stop_grace_period"), ("systemd/process-hub@.service", "TimeoutStopSec")]:
+            text = (DEPLOY / file).read_text()
+            timeout = seconds_of("PROCESS_HUB_LEAVE_TIMEOUT", text)
+            self.assertEqual(timeout, seconds_of("--leave-timeout", text))
+            self.assertLess(seconds_of("PROCESS_HUB_LEAVE_DELAY", text) + timeout, seconds_of(grace, text))
+
+    def test_docker_run_outwaits_the_leave(self) -> None:
+        for file in [DEPLOY / "Dockerfile", DEPLOY.parent / "docs/operate/deploy.md"]:
+            [command] = re.findall("docker run .*", file.read_text())
+            self.assertLess(
+                DEFAULT_DELAY + seconds_of("--leave-timeout", command), seconds_of("--stop-timeout", command)
+            )
 
     def test_versions_are_those_of_the_workspace(self) -> None:
         package = tomllib.loads((DEPLOY.parent / "Cargo.toml").read_text())["workspace"]["package"]

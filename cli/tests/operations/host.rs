@@ -184,3 +184,26 @@ fn a_hangup_needs_no_proc() {
         when(log.iter().any(|line| line.contains("SIGTERM")), log)
     });
 }
+
+#[test]
+fn a_name_that_does_not_resolve_does_not_extend_the_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+
+    // No resolver takes so long a label, so no name server is asked.
+    let name = format!("{}.invalid:7401", "x".repeat(70));
+    let _node = Node::start_in("n1", &["--join", &name], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
+
+    let mut bytes = [0; 1_024];
+    let status = format!("STATUS=not ready: {}\n", driver::NotReady::LookUpFailed);
+    loop {
+        let len = socket.recv(&mut bytes).unwrap();
+        let text = str::from_utf8(&bytes[..len]).unwrap();
+        assert!(!text.contains("READY=1"), "{text}");
+        if text.contains(&status) {
+            return assert_eq!(text, status);
+        }
+    }
+}

@@ -25,6 +25,7 @@ command: []
 #   NODE_JOIN               the addresses to join, separated by commas
 #   NODE_PARTITION          the hub setting `partition`
 #   NODE_COOKIE_FILE, PROCESS_HUB_TOKEN_FILE
+#   PROCESS_HUB_LEAVE_DELAY, PROCESS_HUB_LEAVE_TIMEOUT   leaveDelay and leaveTimeout, which `NodeBuilder::run` reads
 #   NODE_TLS_DIR            for `TlsFiles::in_dir`, unless tls.source is `none`
 #   NODE_DATA_DIR           with persistence
 #   NODE_STORE_FILE         with a store
@@ -102,6 +103,7 @@ leaveTimeout: 120
 leaveDelay: 5
 # Seconds for which a new pod must stay ready before an upgrade replaces the next one. A node may find only after its first
 # readiness that it cannot read the states. Raise this if your children start slowly, or put their moves off.
+# Before Kubernetes 1.34 the readiness probe does this waiting, so the Service also waits for a pod that was unready.
 minReadySeconds: 15
 
 podDisruptionBudget:

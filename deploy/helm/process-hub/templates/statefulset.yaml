@@ -4,6 +4,8 @@
 {{- $store := or .Values.store.existingSecret (and .Values.store.url (printf "%s-store" $name)) }}
 {{- /* An upgrade with --reuse-values may have no `gateway` at all. */}}
 {{- $gatewaySecret := and (.Values.gateway).enabled .Values.gateway.existingSecret }}
+{{- /* An upgrade with --reuse-values may lack the value. */}}
+{{- $minReadySeconds := int (ternary .Values.minReadySeconds 15 (hasKey .Values "minReadySeconds")) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,8 +20,7 @@ spec:
   serviceName: {{ $name }}-nodes
   # No pod gets ready without a quorum, so they must start together. Updates still replace one at a time.
   podManagementPolicy: Parallel
-  {{- /* An upgrade with --reuse-values may lack the value. */}}
-  minReadySeconds: {{ int (ternary .Values.minReadySeconds 15 (hasKey .Values "minReadySeconds")) }}
+  minReadySeconds: {{ $minReadySeconds }}
   selector:
     matchLabels: {{- include "process-hub.selector" . | nindent 6 }}
   # Nothing below depends on `replicas`, so scaling restarts no pod.
@@ -120,6 +121,8 @@ spec:
             - { name: NODE_PARTITION, value: {{ .Values.quorum.enabled | ternary $majority "divergence" | quote }} }
             - { name: NODE_COOKIE_FILE, value: /etc/process-hub/secrets/cookie }
             - { name: PROCESS_HUB_TOKEN_FILE, value: /etc/process-hub/secrets/token }
+            - { name: PROCESS_HUB_LEAVE_DELAY, value: "{{ int .Values.leaveDelay }}s" }
+            - { name: PROCESS_HUB_LEAVE_TIMEOUT, value: "{{ int .Values.leaveTimeout }}s" }
             {{- if ne $tls "none" }}
             - { name: NODE_TLS_DIR, value: /etc/process-hub/tls }
             {{- end }}
@@ -157,6 +160,10 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 2
+            {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+            # This version of Kubernetes ignores minReadySeconds under the policy Parallel, so the probe waits instead.
+            successThreshold: {{ add1 $minReadySeconds }}
+            {{- end }}
           resources: {{- toYaml .Values.resources | nindent 12 }}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           terminationMessagePolicy: FallbackToLogsOnError
