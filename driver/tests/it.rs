@@ -36,6 +36,7 @@ mod kind_defaults;
 mod leave_account;
 mod leaving;
 mod links;
+mod log_levels;
 mod lookup;
 mod mailboxes;
 mod monitors;

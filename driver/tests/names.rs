@@ -324,3 +324,20 @@ async fn a_node_can_be_restarted_at_another_address() {
         assert!(later.is_alive() && sees(&n1, 3));
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_duplicate_name_gets_no_advice_to_found_a_cluster() {
+    log::listen();
+    let network = Network::slow(Duration::from_millis(1));
+    let n1 = process(&network, "n1", "n1", 5, &[]).await;
+    let first = process(&network, "x", "x1", 1_000, &["n1"]).await;
+    until("the first is known", || sees(&n1, 2) && sees(&first, 2)).await;
+
+    let later = process(&network, "x", "x2", 2_000, &["n1"]).await;
+    let _hub = later.hub(config()).child::<Counter>().start().await.unwrap();
+    is_refused(&later, "x1").await;
+
+    let lines = log::about("not ready");
+    let is_right = |line: &String| line.contains("another name") && !line.contains("first_start");
+    assert!(!lines.is_empty() && lines.iter().all(is_right), "{lines:#?}");
+}

@@ -10,7 +10,7 @@ use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, hub_with, id};
+use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, hub_with, id, log};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -412,4 +412,23 @@ async fn watching_again_keeps_the_report_unless_a_newer_instance_runs() {
             assert_eq!(learned(hub, "w").await, expected);
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn watches_that_end_with_the_whole_cluster_raise_no_advice() {
+    log::listen();
+    let nodes = three(Migration::hot_swap()).await;
+    let hub = &nodes[0].1;
+    let names = || (0..12).map(|at| format!("w{at}"));
+    hub.start_children(names().chain(["room".to_owned()]).map(|name| spec(name, [])))
+        .await
+        .unwrap();
+    for name in names() {
+        actor(hub, &name).call(vec![Act::Watch("room".into())]).await.unwrap();
+    }
+
+    futures_util::future::join_all(nodes.iter().map(|(node, _)| node.leave(10 * SECOND))).await;
+    let lines = log::about("WARN");
+    assert!(lines.iter().any(|line| line.contains("children have ended with this node")), "{lines:#?}");
+    assert!(!lines.iter().any(|line| line.contains("begin_serving")), "{lines:#?}");
 }

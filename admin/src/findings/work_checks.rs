@@ -48,7 +48,7 @@ fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>)
             "store_failing" if down.is_some_and(|down| down.cause == symptom.cause) => continue,
             "store_down" | "store_failing" | "record_full" | "record_unreadable" | "kill_unfinished" => Error,
             "program_ruled_out" | "static_child_failing" => Error,
-            "reindexing" | "standby_asynchronous" | "sigterm_unhandled" => Note,
+            "node_lost" | "reindexing" | "standby_asynchronous" | "sigterm_unhandled" => Note,
             _ => Warning,
         };
 

@@ -19,6 +19,7 @@ mod host;
 mod joining;
 mod lasting;
 mod locked_states;
+mod log_levels;
 mod majorities;
 #[cfg(target_os = "linux")]
 mod on_call;

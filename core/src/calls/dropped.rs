@@ -8,24 +8,30 @@ use crate::step::Step;
 const LOG: &str = "process_hub_core::calls::keep";
 
 impl Calls {
-    /// The one place that counts dropped messages. Logs each cause whenever its total has doubled.
+    /// Counts dropped messages, and logs each cause whenever its total has doubled.
     pub(crate) fn count_dropped(&mut self, step: &mut Step<'_>, id: &ChildId, cause: DropCause, count: u64) {
+        let before = self.dropped.get(&cause).copied().unwrap_or(0);
+        let total = before.saturating_add(count);
+        let has_doubled = total.leading_zeros() < before.leading_zeros();
+        if has_doubled && cause != DropCause::Ended {
+            tracing::warn!(
+                target: LOG,
+                hub = %step.hub, %id, cause = cause.name(), total,
+                "messages are dropped, because {cause}"
+            );
+        }
+
+        self.count_dropped_quietly(step, id, cause, count);
+    }
+
+    /// The one place that counts dropped messages.
+    pub(crate) fn count_dropped_quietly(&mut self, step: &mut Step<'_>, id: &ChildId, cause: DropCause, count: u64) {
         if count == 0 {
             return;
         }
 
         let total = self.dropped.entry(cause).or_default();
-        let before = *total;
-        *total = before.saturating_add(count);
-
-        let has_doubled = total.leading_zeros() < before.leading_zeros();
-        if has_doubled && cause != DropCause::Ended {
-            tracing::warn!(
-                target: LOG,
-                hub = %step.hub, %id, cause = cause.name(), total = *total,
-                "messages are dropped, because {cause}"
-            );
-        }
+        *total = total.saturating_add(count);
 
         step.dropped.push((id.clone(), cause, count));
         step.fx

@@ -9,7 +9,7 @@ use crate::coordinator::Hub;
 use crate::driver::{ChildEvent, DropCause, Effect, LoadSample, Reply, Request};
 use crate::id::{ChildId, Member, NodeId, RequestId};
 use crate::membership::Membership;
-use crate::protocol::HubMessage;
+use crate::protocol::{HubMessage, Phase};
 use crate::registry::Key;
 use crate::requests::Caller;
 use crate::step::{Delivery, Step};
@@ -193,6 +193,12 @@ impl Hub {
             }
             HubInput::Persisted(number) => {
                 self.update_membership(step, |membership, update| membership.confirm_write(update, number))
+            }
+            // These watches had no successor to follow. The leave's account names the children that have ended.
+            HubInput::Dropped(id, cause @ DropCause::Watch, count)
+                if self.site.phase == Phase::Leaving && !self.site.has_taker() =>
+            {
+                self.calls.count_dropped_quietly(step, &id, cause, count)
             }
             HubInput::Dropped(id, cause, count) => self.calls.count_dropped(step, &id, cause, count),
             HubInput::Datagram { to, payload } => self.site.send_datagram(step, &to, payload),

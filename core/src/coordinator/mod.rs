@@ -228,6 +228,13 @@ impl Hub {
             .collect()
     }
 
+    /// The members of the [view](Hub::view), each with its phase.
+    #[doc(hidden)]
+    pub fn phases(&self) -> impl Iterator<Item = (Member, Phase)> {
+        let members = self.site.view.members().iter();
+        members.map(|(node, seat)| (Member { node: node.clone(), boot: seat.boot }, seat.phase))
+    }
+
     /// The members that can own children: they have joined, and neither drain nor leave.
     #[must_use]
     pub fn owning_nodes(&self) -> &[NodeId] {

@@ -14,6 +14,7 @@ const LOG: &str = "process_hub::driver::search";
 const NOT_READY: &str = "not ready, and no child starts here";
 const FOUNDING_HINT: &str =
     "to found a new cluster on purpose, start the node once with `--set first_start=true` (`HubConfig::first_start`)";
+const NAME_HINT: &str = "another process has this node's name: give this node another name, or stop that process";
 
 /// How long the look-up of an address to join may take before a warning is logged.
 const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
@@ -40,7 +41,7 @@ impl SearchLog {
         }
     }
 
-    pub(crate) fn log_obstacle(&mut self, now: Time, why: NotReady, addr: &Addr) {
+    pub(crate) fn log_obstacle(&mut self, now: Time, why: NotReady, addr: &Addr, is_name_taken: bool) {
         if self.latest_obstacle.take_if(|(latest, _)| *latest != why).is_some() {
             self.obstacle_backoff = Trouble::default();
         }
@@ -49,6 +50,8 @@ impl SearchLog {
         let is_early = why == NotReady::LookingUp && now.since(since) < SLOW_LOOK_UP;
         if !is_early && self.obstacle_backoff.happened(now).is_some() {
             let hint = match why {
+                // A second cluster would not mend a duplicate name.
+                NotReady::Rejected if is_name_taken => NAME_HINT.into(),
                 // The general hint guesses at causes, whereas the failed handshake has logged its own.
                 NotReady::Rejected => format!("an earlier warning about this address has the cause; {FOUNDING_HINT}"),
                 _ => why.search_hint().unwrap_or_default().into(),

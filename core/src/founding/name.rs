@@ -46,6 +46,11 @@ impl NameConflict {
         }
     }
 
+    /// Whether a member has lately rejected this node because of its name.
+    pub(crate) fn is_ongoing(&self, now: Time) -> bool {
+        self.rejection_span.is_some_and(|(_, last)| now.since(last) <= self.grace)
+    }
+
     pub(crate) fn winner(&self) -> Option<&Addr> {
         self.winner.as_ref()
     }

@@ -136,7 +136,8 @@ impl Node {
         if let Some((why, addr)) = obstacle
             && self.hubs.values().map(Hub::readiness).any(|readiness| readiness == Err(why))
         {
-            self.search_log.log_obstacle(self.now, why, addr);
+            let is_name_taken = self.name_conflict.is_ongoing(self.now);
+            self.search_log.log_obstacle(self.now, why, addr, is_name_taken);
         }
 
         if has_joined {

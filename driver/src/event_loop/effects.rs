@@ -318,6 +318,7 @@ impl Driver {
         self.children.install_view(now, id, &members);
 
         if let Some(hub) = self.children.hub(id) {
+            self.journal.record_view(now, core, hub.shared());
             hub.shared().routes.serve_until(serves_until(core));
             let shown: Vec<_> = core.registry().shown().collect();
             let view = &hub.shared().view;

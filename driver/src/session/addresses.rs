@@ -2,7 +2,7 @@
 //! nodes to which it has no link yet. An address behind which there may be further nodes is left to the
 //! [survey](super::survey()).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use litemap::LiteMap;
@@ -10,6 +10,9 @@ use process_hub_core::id::{Addr, Member, NodeId};
 use process_hub_core::links::choice::Listener;
 
 use crate::session::LinkId;
+
+/// How many addresses of ended links are remembered. They only choose the level of a log line.
+const MAX_FORMER_ADDRESSES: usize = 256;
 
 /// The listening addresses that this node has learned from its links.
 #[derive(Debug)]
@@ -22,6 +25,8 @@ pub(crate) struct Addresses {
 struct State {
     links: LiteMap<LinkId, Member>,
     listeners: LiteMap<Addr, Member>,
+    /// The addresses of the members whose links have ended, oldest first.
+    former: VecDeque<Addr>,
     running_lookups: BTreeSet<Addr>,
 }
 
@@ -55,10 +60,24 @@ impl Addresses {
 
     pub(crate) fn link_down(&self, link: LinkId) {
         let mut state = self.state();
-        let State { links, listeners, .. } = &mut *state;
+        let State { links, listeners, former, .. } = &mut *state;
         links.remove(&link);
+
+        let is_gone = |member: &Member| member.node != self.local && !links.values().any(|linked| linked == member);
+        for (addr, _) in listeners.iter().filter(|(_, member)| is_gone(member)) {
+            former.retain(|earlier| earlier != addr);
+            former.push_back(addr.clone());
+        }
+        former.drain(..former.len().saturating_sub(MAX_FORMER_ADDRESSES));
+
         // Forget the addresses of members without a link: another node may listen there next.
-        listeners.retain(|_, member| member.node == self.local || links.values().any(|linked| linked == member));
+        listeners.retain(|_, member| !is_gone(member));
+    }
+
+    /// Whether this node has had a link with a member at `addr`.
+    pub(crate) fn has_met_member_at(&self, addr: &Addr) -> bool {
+        let state = self.state();
+        state.former.contains(addr) || state.listeners.get(addr).is_some_and(|member| member.node != self.local)
     }
 
     /// Whether `addr` belongs to this node or to a linked member. `None` if it is worth dialling.

@@ -161,10 +161,19 @@ async fn dial_one<R: Runtime, T: Transport>(
 
 const ONLY_SELF_TEXT: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
 
-/// Opens a secured stream to `at`. The log calls the address `named`.
+/// What the log calls `at`, one of the addresses that `addr` resolves to.
+fn name_in_log(addr: &Addr, at: &Addr) -> Addr {
+    if addr == at {
+        addr.clone()
+    } else {
+        Addr::new(format!("{addr} ({at})"))
+    }
+}
+
+/// Opens a secured stream to `at`, one of the addresses that `addr` resolves to.
 async fn connect<R: Runtime, T: Transport>(
     links: &Links<R, T>,
-    named: &Addr,
+    addr: &Addr,
     at: &Addr,
 ) -> Result<Connection<T::Stream>, NoLinkReason> {
     let accepted = Notify::new();
@@ -190,16 +199,16 @@ async fn connect<R: Runtime, T: Transport>(
             links.report(SearchEvent::Refused { at: at.clone() }).await;
             NoLinkReason::Refused
         }
-        None if is_silent.load(Ordering::Relaxed) => links.report_silent(named, at, TIMED_OUT_TEXT).await,
+        None if is_silent.load(Ordering::Relaxed) => links.report_silent(addr, at, TIMED_OUT_TEXT).await,
         Some(Err(ConnectError::Unreachable)) | None => NoLinkReason::Unreachable,
         Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
-            links.log_rejection(named, CANNOT_JOIN_TEXT, &with_causes(&error, MAX_LEN));
+            links.log_rejection(&name_in_log(addr, at), CANNOT_JOIN_TEXT, &with_causes(&error, MAX_LEN));
             NoLinkReason::Rejected
         }
         Some(Err(ConnectError::Other(error))) if is_close(&error) => {
-            links.report_silent(named, at, UNSECURED_TEXT).await
+            links.report_silent(addr, at, UNSECURED_TEXT).await
         }
-        Some(Err(ConnectError::Other(error))) => links.log_unreachable(named, &error),
+        Some(Err(ConnectError::Other(error))) => links.log_unreachable(&name_in_log(addr, at), &error),
     };
 
     Err(failure)
@@ -212,12 +221,8 @@ pub(super) async fn open<R: Runtime, T: Transport>(
     at: &Addr,
 ) -> Result<(T::Stream, Proved), NoLinkReason> {
     let Links { runtime, transport, limits, .. } = links;
-    let named = if addr == at {
-        addr.clone()
-    } else {
-        Addr::new(format!("{addr} ({at})"))
-    };
-    let connection = connect(links, &named, at).await?;
+    let named = name_in_log(addr, at);
+    let connection = connect(links, addr, at).await?;
 
     let mut stream = connection.stream;
     // A certificate is an answer too.
@@ -248,7 +253,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         links.log_rejection(&named, CANNOT_JOIN_TEXT, &why);
         NoLinkReason::Rejected
     };
-    let unanswered = |why| links.report_unanswered(&named, at, has_answered, why);
+    let unanswered = |why| links.report_unanswered(addr, at, has_answered, why);
     let failure = match outcome {
         Some(Ok(proved)) => {
             links.report_answered(addr, at, &[&proved.peer.addr]).await;
@@ -283,6 +288,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
     Err(failure)
 }
 
+const MEMBER_SILENT_TEXT: &str = "the node that was at this address does not answer";
 const CLOSED_TEXT: &str = "the connection closes without an answer: a proxy there has no running node behind it, or the node \
                       there has too many new connections";
 const UNSECURED_TEXT: &str = "the connection closes before it is secured: a proxy there has no running node behind it, or the \
@@ -348,22 +354,36 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         self.report(SearchEvent::Answered { at: at.clone(), is_direct }).await;
     }
 
-    async fn report_silent(&self, named: &Addr, at: &Addr, why: &str) -> NoLinkReason {
-        self.log_link_failure(named, "no node answers at this address", why);
+    async fn report_silent(&self, addr: &Addr, at: &Addr, why: &str) -> NoLinkReason {
+        self.log_unanswered(addr, at, "no node answers at this address", why);
         self.report(SearchEvent::Silent { at: at.clone() }).await;
         NoLinkReason::Unanswered
     }
 
     /// Reports a handshake that has closed or timed out. `why` is the cause to log if no byte has arrived.
-    async fn report_unanswered(&self, named: &Addr, at: &Addr, has_begun: bool, why: &str) -> NoLinkReason {
+    async fn report_unanswered(&self, addr: &Addr, at: &Addr, has_begun: bool, why: &str) -> NoLinkReason {
         if !has_begun {
-            return self.report_silent(named, at, why).await;
+            return self.report_silent(addr, at, why).await;
         }
 
         let why = "the handshake breaks off after the first answer: check the network, and any proxy in between";
-        self.log_link_failure(named, CANNOT_JOIN_TEXT, why);
+        self.log_unanswered(addr, at, CANNOT_JOIN_TEXT, why);
         self.report(SearchEvent::BrokeOff { at: at.clone() }).await;
         NoLinkReason::Unanswered
+    }
+
+    /// Logs a connection that has closed or stayed silent. At a member's address, the guesses in `why` would mislead: a
+    /// process that ends resets the connections that it has not accepted, and the hub reports a lost member.
+    fn log_unanswered(&self, addr: &Addr, at: &Addr, summary: &str, why: &str) {
+        let named = name_in_log(addr, at);
+        let was_member = self.addresses.has_met_member_at(addr) || self.addresses.has_met_member_at(at);
+        if !was_member {
+            return self.log_link_failure(&named, summary, why);
+        }
+
+        if let Some(times) = self.count_failure(&named, MEMBER_SILENT_TEXT) {
+            tracing::info!(addr = %named, times, "{MEMBER_SILENT_TEXT}");
+        }
     }
 
     pub(super) async fn report(&self, event: SearchEvent) {

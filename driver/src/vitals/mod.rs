@@ -91,6 +91,9 @@ impl Vitals {
     /// Reports a symptom for the span `lasts`. Of those with one check and cause, the one that lasts longest is kept.
     pub fn report(&self, now: Time, lasts: Duration, symptom: Symptom) {
         let symptoms = &mut lock(&self.0).symptoms;
+        // Some causes are the names of nodes, which never cease to come and go.
+        symptoms.retain(|_, (until, _)| now < *until);
+
         let key = (symptom.check.clone(), symptom.cause.clone());
         if symptoms.get(&key).is_none_or(|(until, _)| *until <= now + lasts) {
             symptoms.insert(key, (now + lasts, symptom));

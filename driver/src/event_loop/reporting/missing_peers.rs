@@ -80,14 +80,20 @@ impl Driver {
                 disk.set_last(id, is_last.then(|| Vec::from_iter(seeds()).join("\n")));
             }
 
+            if *peers != Peers::Awaited || core.readiness().is_err() {
+                layer.vitals().withdraw_symptoms(CHECK);
+                continue;
+            }
+
+            // The hub also remembers a node that is still joining, which no disk has named.
+            let known = self.node.members();
             let missing = Vec::from_iter(
                 core.remembered_nodes()
-                    .filter(|it| *it != me)
+                    .filter(|it| *it != me && known.iter().all(|info| info.member.node != **it))
                     .map(NodeId::as_str)
                     .take(MAX_NAMED),
             );
-
-            if *peers != Peers::Awaited || missing.is_empty() || core.readiness().is_err() {
+            if missing.is_empty() {
                 layer.vitals().withdraw_symptoms(CHECK);
                 continue;
             }

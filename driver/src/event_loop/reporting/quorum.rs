@@ -5,8 +5,9 @@
 use std::time::Duration;
 
 use litemap::LiteMap;
+use process_hub_core::config::HubConfig;
 use process_hub_core::id::HubId;
-use process_hub_core::{Hub, LastCopies, NotReady, Phase, Time};
+use process_hub_core::{Hub, LastCopies, Lock, NotReady, Phase, Time};
 
 use crate::event_loop::Driver;
 use crate::log_backoff::Trouble;
@@ -34,13 +35,21 @@ pub(crate) struct QuorumMonitor {
 
 #[derive(Debug, Default)]
 struct LogBackoffs {
-    /// While the hub is locked: the code of the cause, the time since which that cause has applied, and the back-off
-    /// for logging it.
-    lock: Option<(&'static str, Time, Trouble)>,
+    lock: Option<LockLog>,
     leave: Option<Trouble>,
     /// While a leave that has begun lacks a node to take its children: since when, and the back-off for logging that.
     no_target: Option<(Time, Trouble)>,
     history: Trouble,
+}
+
+/// A lock that has had one cause since `since`.
+#[derive(Debug)]
+struct LockLog {
+    cause: &'static str,
+    since: Time,
+    /// The back-off of the lines about an expected wait.
+    waits: Trouble,
+    warnings: Trouble,
 }
 
 impl Driver {
@@ -102,12 +111,28 @@ impl LogBackoffs {
 
         // A node that backs off stays locked whatever the quorum does, so the quorum's cause would mislead.
         let back_off = core.readiness().err().filter(|why| *why == NotReady::BackingOff);
-        let code = back_off.map_or(lock.code(), |why| why.code());
-        self.lock.take_if(|(cause, ..)| *cause != code);
+        let cause = back_off.map_or(lock.code(), |why| why.code());
+        self.lock.take_if(|log| log.cause != cause);
 
-        let (cause, since, trouble) = self.lock.get_or_insert_with(|| (code, now, Trouble::default()));
-        if now.since(*since) >= LONG_LOCK_THRESHOLD && trouble.happened(now).is_some() {
-            let hub = &core.config().id;
+        let log = self.lock.get_or_insert_with(|| LockLog {
+            cause,
+            since: now,
+            waits: Trouble::default(),
+            warnings: Trouble::default(),
+        });
+        let lasted = now.since(log.since);
+        if lasted < LONG_LOCK_THRESHOLD {
+            return;
+        }
+
+        // A newly started node waits until the leases from before its start have expired.
+        let hub = &core.config().id;
+        let is_restarting = back_off.is_none() && matches!(lock, Lock::Restarting(_));
+        if is_restarting && lasted < longest_restart_wait(core.config()) {
+            if log.waits.happened(now).is_some() {
+                tracing::info!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy());
+            }
+        } else if log.warnings.happened(now).is_some() {
             match back_off {
                 Some(why) => tracing::warn!(target: LOG, %hub, cause, "{why}"),
                 None => tracing::warn!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy()),
@@ -159,4 +184,9 @@ impl LogBackoffs {
             None => self.history = Trouble::default(),
         }
     }
+}
+
+/// How long a lease that was granted before a node's start can keep that node locked, and time for its first lease.
+fn longest_restart_wait(config: &HubConfig) -> Duration {
+    config.lease + config.stop_timeout + config.pause_bound + LONG_LOCK_THRESHOLD
 }

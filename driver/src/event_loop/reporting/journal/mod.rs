@@ -1,5 +1,6 @@
 //! Log lines and counters for the events in a node's hubs.
 
+mod departures;
 mod down;
 mod duplicates;
 mod failing;
@@ -19,6 +20,7 @@ use process_hub_core::{ExitReason, Hub, Node, Phase, StateUse, StopReason, Time}
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::event_loop::children::Children;
+use crate::event_loop::reporting::journal::departures::Departures;
 use crate::event_loop::reporting::journal::down::DownScan;
 use crate::event_loop::reporting::journal::duplicates::Duplicates;
 use crate::event_loop::reporting::journal::failing::FailingChildren;
@@ -53,6 +55,7 @@ struct HubLog {
     /// Permanent children that stop themselves.
     self_stops: Trouble,
     down_scan: DownScan,
+    departures: Departures,
     duplicates: Duplicates,
     move_batch: Option<MoveBatch>,
     /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
@@ -144,7 +147,10 @@ impl Journal {
             HookEvent::PreNodeJoin { node } if node.node != me => {
                 tracing::info!(target: LOG, hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
             }
-            HookEvent::PreNodeLeave { node } if node.node != me => log_departure(hub, node),
+            // `record_view` logs a member that is gone. This one drains, or has begun to leave.
+            HookEvent::PreNodeLeave { node } if node.node != me && hub.view().contains(node) => {
+                tracing::info!(target: LOG, hub = %id, node = %node.node, nodes = hub.view().len(), "a node gives its children of the hub to others");
+            }
             HookEvent::QuorumLost { members, needed } => {
                 hub_log.counts.quorum_losses += 1;
                 let children = hub.local_len();
@@ -176,6 +182,11 @@ impl Journal {
             }
             _ => {}
         }
+    }
+
+    /// Logs the members that a new view lacks. Call it before the read view gets the new members.
+    pub(crate) fn record_view(&mut self, now: Time, core: &Hub, shared: &HubShared) {
+        self.hub_log(&core.config().id).departures.log(now, core, shared);
     }
 
     /// Warns once for each kind that has no handover, among children that the hub has handed over. Such a kind may need
@@ -435,19 +446,6 @@ impl HubLog {
     /// The current batch of moves. Starts one if there is none.
     fn moves(&mut self, now: Time) -> &mut MoveBatch {
         self.move_batch.get_or_insert_with(|| MoveBatch::new(now))
-    }
-}
-
-/// Logs that a member no longer owns children: it is no longer in the hub, or is moving its children to other nodes.
-fn log_departure(hub: &Hub, node: &Member) {
-    let id = &hub.config().id;
-    let view = hub.view();
-    let name = &node.node;
-    let nodes = view.len();
-    if view.contains(node) {
-        tracing::info!(target: LOG, hub = %id, node = %name, nodes, "a node gives its children of the hub to others");
-    } else {
-        tracing::info!(target: LOG, hub = %id, node = %name, nodes, "the hub has lost a node: others take over its children");
     }
 }
 
