@@ -29,6 +29,8 @@ pub mod files;
 mod guarded;
 mod local_time;
 mod pack;
+#[doc(hidden)]
+pub mod parameters;
 mod stack;
 #[cfg(test)]
 mod tests;

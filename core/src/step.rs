@@ -150,9 +150,11 @@ impl<'a> Step<'a> {
     }
 }
 
+/// The longest text of a child's error, in bytes.
+pub(crate) const MAX_ERROR_LEN: usize = 1_024;
+
 /// Truncates a child's error text, so that the message that carries it cannot exceed the frame size limit.
 pub(crate) fn truncate_error(reason: SmolStr) -> SmolStr {
-    const MAX_ERROR_LEN: usize = 1_024;
     if reason.len() <= MAX_ERROR_LEN {
         return reason;
     }

@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::{self, Poll};
 use std::time::Duration;
 
+use process_hub_codec::parameters::Signature;
 use process_hub_core::StopReason;
 use process_hub_core::causes::with_causes;
 use process_hub_core::id::ChildId;
@@ -89,10 +90,17 @@ pub trait Child: Sized + Send + 'static {
     ///
     /// A handle from [`Hub::get_or_start`](crate::Hub::get_or_start) starts such a child again for its next message.
     const IDLE_TIMEOUT: Option<Duration> = None;
+    /// The signature of `start`. The macro writes it, so that the kind reads a release with other parameters.
+    #[doc(hidden)]
+    const __START: &'static [Signature] = &[];
+    /// Likewise, the signatures of the calls.
+    #[doc(hidden)]
+    const __MESSAGES: &'static [Signature] = &[];
 
     /// Converts stored arguments that cannot be decoded as `Args`, usually by calling [`OldArgs::read`] with an earlier
     /// type. The stored arguments stay as they are, so an earlier release can still start the child. If this returns
-    /// `None`, as it does by default, the start fails on this node.
+    /// `None`, as it does by default, the start fails on this node, unless the macro's `start` has only gained or lost
+    /// a last parameter that is an `Option`.
     ///
     /// Arguments that an earlier release stored as bincode might decode as `Args` with wrong values. So unless the kind
     /// still writes bincode, this function is called first for such arguments, and they are decoded as `Args` only if
@@ -167,6 +175,12 @@ pub trait Child: Sized + Send + 'static {
         None
     }
 
+    /// Shows the type that the macro's option `handover` moves, for the check of a release.
+    #[doc(hidden)]
+    fn __show_moved(to: &mut impl MovedType) {
+        let _ = to;
+    }
+
     /// How long a handover waits for replies that were deferred with [`Context::reply_later`], and for the tasks of
     /// [`Context::spawn`]. The wait is at most half of the migration's `state_query_timeout`, and of the time that a
     /// leave has left. The results of tasks are handled meanwhile, and while a reply is owed, so are timers and streams.
@@ -219,6 +233,12 @@ pub trait Child: Sized + Send + 'static {
         let _ = (cause, ctx);
         async {}
     }
+}
+
+/// Learns the type of the state that a kind hands over.
+pub trait MovedType {
+    /// The state is a `T`.
+    fn is<T: Serialize + DeserializeOwned>(&mut self);
 }
 
 /// The future of the default [`Child::prepare_handover`].

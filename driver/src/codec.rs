@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use process_hub_codec as codec;
+use process_hub_codec::parameters::{self, Signature};
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -88,14 +89,38 @@ pub(crate) fn encode_args<C: Child>(args: &C::Args) -> Result<Bytes, CodecError>
 /// Decodes a child's arguments, which an earlier release may have written.
 pub(crate) fn decode_args<C: Child>(bytes: &[u8]) -> Result<C::Args, CodecError> {
     let migrated = || C::migrate_args(OldArgs(bytes));
-    if Encoding::of(bytes) == Encoding::Bincode && C::ENCODING != Encoding::Bincode {
+    if is_former_bincode::<C>(bytes) {
         // An earlier release wrote these bytes as bincode, perhaps from another type. Try the migration first, because
         // the current type might misread them.
         return migrated().map_or_else(|| decode(bytes), Ok);
     }
 
     // If migration fails too, report the error for the current type: it is the more useful one for an operator.
-    decode(bytes).or_else(|error| migrated().ok_or(error))
+    // The kind's own conversion comes before the rule for parameters, because it may give a new parameter a value.
+    let converted = || migrated().or_else(|| parameters::decode(bytes, C::__START));
+    decode(bytes).or_else(|error| converted().ok_or(error))
+}
+
+/// Whether [`decode_args`] gets these arguments from [`Child::migrate_args`].
+#[cfg(feature = "json")]
+pub(crate) fn are_args_migrated<C: Child>(bytes: &[u8]) -> bool {
+    let is_asked = is_former_bincode::<C>(bytes) || decode::<C::Args>(bytes).is_err();
+    is_asked && C::migrate_args(OldArgs(bytes)).is_some()
+}
+
+fn is_former_bincode<C: Child>(bytes: &[u8]) -> bool {
+    Encoding::of(bytes) == Encoding::Bincode && C::ENCODING != Encoding::Bincode
+}
+
+/// Decodes a message, which a release with other parameters may have written.
+#[inline]
+pub(crate) fn decode_message<C: Child>(bytes: &[u8]) -> Result<C::Message, CodecError> {
+    decode(bytes).or_else(|error| parameters::decode(bytes, C::__MESSAGES).ok_or(error))
+}
+
+/// Like [`decode_message`], for a message that may be as large as a state. `signatures` describe `T`.
+pub(crate) fn decode_request<T: DeserializeOwned>(bytes: &[u8], signatures: &[Signature]) -> Result<T, CodecError> {
+    decode_state(bytes).or_else(|error| parameters::decode(bytes, signatures).ok_or(error))
 }
 
 /// Encodes a value of at most [`limits::PAYLOAD`] bytes.

@@ -20,11 +20,17 @@ use serde::de::DeserializeOwned;
 #[doc(hidden)]
 pub use crate::checkup::InstanceCheckup;
 use crate::child::ChildError;
+#[doc(hidden)]
+pub use crate::child::MovedType;
 use crate::codec::{self, CodecError};
 use crate::error::SteerError;
 use crate::instance::catch_panic;
 #[doc(hidden)]
 pub use crate::marks::watch_marks;
+#[doc(hidden)]
+pub use crate::reflect::probe::fingerprint;
+#[doc(hidden)]
+pub use crate::reflect::tree::{Branch, Tree};
 use crate::resources::MissingResource;
 #[doc(hidden)]
 pub use crate::resources::Resources;
@@ -41,6 +47,8 @@ pub use crate::view::{RegistryPage, RegistryRow};
 pub use crate::vitals::{Meter, Period, Symptom, Traffic, Vitals};
 #[doc(hidden)]
 pub use crate::witness::{Outgoing, Question, Topic, Transmission, Witness};
+#[doc(hidden)]
+pub use process_hub_codec::parameters::{Parameter, Signature, Style};
 #[doc(hidden)]
 pub use process_hub_core::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 
@@ -421,4 +429,13 @@ pub fn encode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Bytes, C
 /// When the bytes are not exactly one value of that type.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     codec::decode_state(bytes)
+}
+
+/// Like [`decode`], for a message that a release with other parameters may have written. `signatures` describe `T`.
+///
+/// # Errors
+/// As [`decode`].
+#[doc(hidden)]
+pub fn decode_request<T: DeserializeOwned>(bytes: &[u8], signatures: &[Signature]) -> Result<T, CodecError> {
+    codec::decode_request(bytes, signatures)
 }

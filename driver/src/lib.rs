@@ -85,6 +85,9 @@ mod marks;
 mod messages;
 mod options;
 pub mod record;
+mod reflect;
+#[cfg(feature = "json")]
+pub mod release;
 mod resources;
 mod runtime;
 pub mod saved;

@@ -175,8 +175,26 @@ async fn a_message_of_another_type_is_an_error() {
         .call(bytes)
         .await;
 
-    let Err(CallError::Refused(request::CallError::Failed(_, why))) = refused else { panic!("{refused:?}") };
+    let error = refused.unwrap_err();
+    assert!(error.is_undecodable() && !error.may_have_been_handled(), "{error}");
+    let CallError::Refused(request::CallError::Failed(_, why)) = error else { panic!("{error:?}") };
     assert!(why.starts_with("the message does not fit kind `counter`"));
+
+    // A child that fails with the reason of another child has handled its own message.
+    assert!(request::CallError::Failed(id("proxy"), why).may_have_been_handled());
+}
+
+#[test]
+fn the_mark_of_an_undecodable_message_is_pinned_and_survives_a_long_reason() {
+    let reason = |problem: &str| request::CallError::undecodable_reason(&id("c"), "game", problem);
+    assert_eq!(
+        reason("no such method"),
+        "the message does not fit kind `game`: no such method; `c` has not handled it"
+    );
+
+    let long = reason(&"é".repeat(2_000));
+    assert!(long.len() <= driver::ChildError::MAX_LEN);
+    assert!(request::CallError::Failed(id("c"), long).is_undecodable());
 }
 
 #[tokio::test(start_paused = true)]

@@ -72,6 +72,16 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Set by the macro if one method's argument could have the written form of another method's message.
     #[doc(hidden)]
     const HAS_UNTAGGED_METHOD: bool = false;
+    /// The signatures of the calls. The macro writes them, so that the kind reads a release with other parameters.
+    #[doc(hidden)]
+    const __MESSAGES: &'static [layer::Signature] = &[];
+    /// Likewise, the signatures of the queries.
+    #[doc(hidden)]
+    const __QUERIES: &'static [layer::Signature] = &[];
+    /// The methods that take the answer to an ask, each with the signatures of the asked kind's calls.
+    #[doc(hidden)]
+    #[expect(clippy::type_complexity, reason = "only the macro names this type")]
+    const __ANSWERS: &'static [(&'static str, fn() -> &'static [layer::Signature])] = &[];
 
     /// Handles one message. The caller gets the reply once the new state is stored. After a panic the state is as it
     /// was, and the caller gets an error.
@@ -157,6 +167,16 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     fn needs() -> Needs {
         Needs::default()
     }
+}
+
+/// Decodes a message, which a release with other parameters may have written.
+pub(crate) fn decode_message<D: Durable>(bytes: &[u8]) -> Result<D::Message, driver::CodecError> {
+    layer::decode_request(bytes, D::__MESSAGES)
+}
+
+/// Like [`decode_message`], for a query.
+pub(crate) fn decode_query<D: Durable>(bytes: &[u8]) -> Result<D::Query, driver::CodecError> {
+    layer::decode_request(bytes, D::__QUERIES)
 }
 
 /// The fate of a parked message: see [`Durable::undelivered`].

@@ -64,7 +64,6 @@ mod machine;
 mod messages;
 #[cfg(feature = "json")]
 mod outgoing;
-mod probe;
 mod record;
 #[cfg(feature = "json")]
 pub mod release;

@@ -14,7 +14,7 @@ use process_hub_core::driver::{Effect, Reply};
 use process_hub_core::id::{ChildId, HubId, Kind, NodeId};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::wire::Cookie;
-use process_hub_embed::{BoxError, Children, Dir, Embedded, Instance, Setup, Tcp, Tls, TlsFiles};
+use process_hub_embed::{BoxError, Children, Dir, Embedded, Instance, Setup, Tcp, Tls, TlsFiles, Undecodable};
 use serde::{Deserialize, Serialize};
 
 const FRAME: Duration = Duration::from_millis(16);
@@ -44,7 +44,7 @@ impl Children for Counters {
     }
 
     fn handle(&mut self, count: &mut i64, message: &[u8]) -> Result<Vec<u8>, BoxError> {
-        if let Message::Add(amount) = decode(message)? {
+        if let Message::Add(amount) = decode(message).map_err(Undecodable::new)? {
             *count = count.saturating_add(amount);
         }
         Ok(encode(&Count { value: *count })?.into())

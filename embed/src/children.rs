@@ -57,7 +57,8 @@ pub trait Children {
     /// Handles a message, and returns the reply. The reply to a cast is dropped.
     ///
     /// # Errors
-    /// The caller gets the error's text, and the child goes on.
+    /// The caller gets the error's text, and the child goes on. Unless the error is an
+    /// [`Undecodable`](crate::Undecodable), the caller must assume that the message was handled.
     fn handle(&mut self, child: &mut Self::Child, message: &[u8]) -> Result<Vec<u8>, BoxError>;
 
     /// Returns the child's state for its successor. The child is frozen from now on: it must not change until

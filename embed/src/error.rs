@@ -9,6 +9,20 @@ use process_hub_core::id::{Addr, NodeId};
 /// Any error of your code. `?` converts into this type, and so does `"a text".into()`.
 pub type BoxError = Box<dyn core::error::Error>;
 
+/// The error with which [`Children::handle`](crate::Children::handle) refuses a message that it cannot decode. The
+/// caller learns that the message was not handled, and a cast counts as dropped. So return it only before the child
+/// has acted on the message.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct Undecodable(BoxError);
+
+impl Undecodable {
+    /// Wraps the decoder's error, as in `decode(message).map_err(Undecodable::new)?`.
+    pub fn new(error: impl Into<BoxError>) -> Self {
+        Self(error.into())
+    }
+}
+
 /// A node cannot start, or cannot go on.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]

@@ -15,12 +15,13 @@ use process_hub_core::host::idle;
 use process_hub_core::host::room::{RoomWait, Usage};
 use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::EndReason;
+use process_hub_core::request::CallError;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Node, StopReason, Time, invariant};
 use smol_str::SmolStr;
 
 use crate::watches::{WatchChanges, Watches};
-use crate::{BoxError, Children, Instance};
+use crate::{BoxError, Children, Instance, Undecodable};
 
 /// A hub and a sequence number.
 pub(crate) type Key = (HubId, u64);
@@ -270,14 +271,19 @@ impl<C> Instances<C> {
             handled += 1;
             running.idle_checks = 0;
 
-            let reply = children
-                .handle(&mut running.child, &message.payload)
-                .map(Into::into)
-                .map_err(text);
+            let result = children.handle(&mut running.child, &message.payload);
+            let is_undecodable = result.as_ref().is_err_and(|error| error.is::<Undecodable>());
+            let undecodable_for = is_undecodable.then(|| running.instance.spec.clone());
+            let mut reply = result.map(Into::into).map_err(text);
             self.watches.change(&key, watch_changes(children, &mut running.child), false);
 
             if self.room_waits.contains_key(&key) {
                 self.room_checks.insert(key.clone());
+            }
+
+            if let (Some(spec), Err(reason)) = (undecodable_for, &mut reply) {
+                *reason = CallError::undecodable_reason(&spec.id, spec.kind.as_str(), reason);
+                self.count_dropped(&key, &spec.id, DropCause::Encoding, usize::from(message.call.is_none()));
             }
 
             if let Some(call) = message.call {

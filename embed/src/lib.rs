@@ -118,7 +118,7 @@ mod watches;
 pub use children::{Children, Instance, NoChildren};
 pub use disk::Disk;
 pub use embedded::Embedded;
-pub use error::{BoxError, EmbedError};
+pub use error::{BoxError, EmbedError, Undecodable};
 pub use files::Files;
 pub use instances::Instances;
 #[cfg(feature = "tls")]

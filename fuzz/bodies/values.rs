@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use process_hub_codec::parameters::{self, Parameter, Signature, Style};
 use process_hub_codec::{decode_state, encode_bincode, encode_state};
 use serde::{Deserialize, Serialize};
 
@@ -20,8 +21,23 @@ enum Tree {
     Array(Vec<u8>),
 }
 
+const PARAMETERS: &[Parameter] = &[Parameter::of::<Vec<u8>>("text"), Parameter::of::<Option<Tree>>("flag")];
+
+/// Lets each layout of arguments read the bytes, as those of `start` and as a message.
+fn read_as_arguments(bytes: &[u8]) {
+    for names in [&[][..], &["Leaf", "Numbers", "Fields", "List", "Map"]] {
+        for style in [Style::Usual, Style::Fields, Style::Tuple] {
+            for count in 0..=PARAMETERS.len() {
+                let signature = Signature { names, style, parameters: &PARAMETERS[..count] };
+                let _ = parameters::decode::<Tree>(bytes, &[signature]);
+            }
+        }
+    }
+}
+
 /// Checks one fuzz input.
 pub fn run(bytes: &[u8]) {
+    read_as_arguments(bytes);
     let _ = decode_state::<serde_json::Value>(bytes);
     let Ok(tree) = decode_state::<Tree>(bytes) else { return };
 

@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+pub use driver::layer::{MovedType, Parameter, Signature, Style};
 use driver::{ChildError, State};
 pub use serde;
 use serde::Serialize;
@@ -54,10 +55,17 @@ pub trait Moved: Sized {
 
     /// Returns the replaced value.
     fn replace(&mut self, state: &State) -> Result<Self, ChildError>;
+
+    /// The function only names this type, which a macro cannot do for a field.
+    fn show<C>(_: fn(&C) -> &Self, to: &mut impl MovedType);
 }
 
 #[diagnostic::do_not_recommend]
 impl<T: Serialize + DeserializeOwned> Moved for T {
+    fn show<C>(_: fn(&C) -> &Self, to: &mut impl MovedType) {
+        to.is::<T>();
+    }
+
     fn save(&self) -> Result<State, ChildError> {
         State::of(self)
     }
@@ -287,4 +295,11 @@ impl<'a, E> Deref for AsPointer<'a, E> {
     fn deref(&self) -> &Self::Target {
         &self.0
     }
+}
+
+/// The signatures of a kind's messages. A constant that named them would be a cycle for a kind that asks itself.
+#[cfg(feature = "durable")]
+#[must_use]
+pub fn messages_of<D: process_hub_durable::Durable>() -> &'static [Signature] {
+    D::__MESSAGES
 }

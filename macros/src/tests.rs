@@ -25,12 +25,14 @@ fn every_optional_item_of_the_traits_can_be_overridden() {
             _ => None,
         });
 
-        let from_markers = ["results", "is_result", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD", "__as_debug"];
+        let from_markers = ["results", "is_result", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD"];
         // Existing kinds may have constants of their own with these names.
         let from_options = ["MAILBOX_CAPACITY", "IDLE_TIMEOUT"];
         let optional =
             optional.filter(|name| !matches!(sort, MacroKind::Child) || !from_options.contains(&name.as_str()));
-        let optional = BTreeSet::from_iter(optional.filter(|name| !from_markers.contains(&name.as_str())));
+        // Only the macros write the hidden items, whose names begin with `__`.
+        let is_generated = |name: &String| from_markers.contains(&name.as_str()) || name.starts_with("__");
+        let optional = BTreeSet::from_iter(optional.filter(|name| !is_generated(name)));
         assert_eq!(optional, sort.overridable().map(str::to_owned).collect(), "{file}");
     }
 }

@@ -15,12 +15,13 @@
 //! bytes is written as a MessagePack extension.
 
 mod names;
+pub(super) mod parts;
 mod read;
 mod write;
 
 use std::fmt::Display;
 
-pub(super) use read::read;
+pub(super) use read::{Splitter, read};
 pub(super) use write::{write, write_dense};
 
 /// Extension type: nil wrapped in `Some`s. Its one byte is the number of `Some`s.

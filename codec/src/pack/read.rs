@@ -6,8 +6,9 @@ use std::slice;
 
 use rmp::Marker;
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
-use serde::de::{Deserialize, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
+use super::parts::Parts;
 use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, MAX_NAME_LEN, SOME_NIL, TABLE, U128};
 use crate::IgnoredFields;
 use crate::stack::Stack;
@@ -35,6 +36,57 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8], ignored: Option<&
         *ignored = reader.ignored.unwrap_or_default();
     }
     Ok(value)
+}
+
+/// Takes the parts of one value apart, a level at a time.
+pub(crate) struct Splitter<'de>(Reader<'de>);
+
+impl<'de> Splitter<'de> {
+    /// Also returns the value, which in the dense form follows the table of names.
+    pub(crate) fn new(bytes: &'de [u8]) -> Option<(Self, &'de [u8])> {
+        let mut reader = Reader::new(bytes, Stack::here());
+        if let Some(dense) = bytes.strip_prefix(&TABLE) {
+            reader.rest = dense;
+            reader.read_table().ok()?;
+        }
+
+        let value = reader.rest;
+        Some((Self(reader), value))
+    }
+
+    /// `None` unless `value` is exactly one well-formed value.
+    pub(crate) fn split(&mut self, value: &'de [u8]) -> Option<Parts<'de>> {
+        self.0.rest = value;
+        let parts = match self.0.token().ok()? {
+            Token::Text(text) => Parts::Text(text),
+            Token::Array(len) => Parts::List((0..len).map(|_| self.skip()).collect::<Option<_>>()?),
+            Token::Map(len) => Parts::Map((0..len).map(|_| self.entry()).collect::<Option<_>>()?),
+            Token::Named(keys) => {
+                let entries = keys.map(|key| Some((Some(self.0.names[key]), self.skip()?)));
+                Parts::Map(entries.collect::<Option<_>>()?)
+            }
+            _ => Parts::Other,
+        };
+
+        self.0.rest.is_empty().then_some(parts)
+    }
+
+    fn entry(&mut self) -> Option<(Option<&'de str>, &'de [u8])> {
+        let before = self.0.rest;
+        let key = self.0.token().ok()?;
+        self.0.rest = before;
+        self.skip()?;
+
+        let name = if let Token::Text(name) = key { Some(name) } else { None };
+        Some((name, self.skip()?))
+    }
+
+    /// Passes over the next value, and returns its bytes.
+    fn skip(&mut self) -> Option<&'de [u8]> {
+        let before = self.0.rest;
+        IgnoredAny::deserialize(&mut self.0).ok()?;
+        before.get(..before.len() - self.0.rest.len())
+    }
 }
 
 struct Reader<'de> {

@@ -6,12 +6,13 @@ use core::fmt;
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
 #[doc(hidden)]
 #[allow(deprecated, reason = "their old path")]
 pub use crate::compat::{Reply, Request};
 use crate::id::{ChildId, HubId, Kind, NodeId, Pid};
+use crate::step::MAX_ERROR_LEN;
 
 /// The address of a message to a child.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -292,7 +293,8 @@ pub enum CallError {
     /// the message.
     #[error("child `{0}` ended before it replied; it may or may not have handled the message")]
     Gone(ChildId),
-    /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason.
+    /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason, and
+    /// [`CallError::is_undecodable`] recognises the first case.
     #[error("child `{0}` failed on the message: {1}")]
     Failed(ChildId, SmolStr),
     /// The hub has no quorum. The message was not handled.
@@ -310,9 +312,40 @@ impl CallError {
             Self::NotFound(_) | Self::UnknownHub(_) | Self::Overloaded(_) | Self::TooLarge { .. } | Self::Locked(_) => {
                 false
             }
-            Self::Timeout(_) | Self::Gone(_) | Self::Failed(..) => true,
+            Self::Failed(..) => !self.is_undecodable(),
+            Self::Timeout(_) | Self::Gone(_) => true,
         }
     }
+
+    /// Whether the child's node could not decode the message, and so has not handled it. That node probably runs
+    /// another release of the program, so a repeat helps only after the upgrade. A node of an earlier ProcessHub does
+    /// not mark this case.
+    #[must_use]
+    pub fn is_undecodable(&self) -> bool {
+        let Self::Failed(id, reason) = self else { return false };
+        reason.starts_with(UNDECODABLE) && reason.ends_with(unhandled_by(id).as_str())
+    }
+
+    /// The reason with which a driver fails a call whose message the child cannot decode, so that
+    /// [`CallError::is_undecodable`] holds for the caller. The child must not have acted on the message.
+    #[must_use]
+    pub fn undecodable_reason(id: &ChildId, kind: &str, problem: &str) -> SmolStr {
+        let beginning = format_smolstr!("{UNDECODABLE}{kind}`: {problem}");
+        let ending = unhandled_by(id);
+
+        // The core would cut the ending off a longer reason.
+        let room = beginning.floor_char_boundary(MAX_ERROR_LEN - ending.len());
+        format_smolstr!("{}{ending}", &beginning[..room])
+    }
+}
+
+/// Begins the reason for an undecodable message. Nodes of different releases compare this text, so it never changes.
+const UNDECODABLE: &str = "the message does not fit kind `";
+
+/// Ends that reason, and never changes either. With the id, a child that passes on the reason of another child's
+/// failure does not seem to have refused its own message.
+fn unhandled_by(id: &ChildId) -> SmolStr {
+    format_smolstr!("; `{id}` has not handled it")
 }
 
 /// Whether every child of a batch succeeded.

@@ -204,7 +204,7 @@ fn report_ignored_fields<C: Child>(ctx: &Context<C>, fields: &[String]) {
     let remedy = "unless this release has removed them on purpose, halt the rollout; give a renamed field \
                   `#[serde(alias)]`";
     // Finding `fields_ignored` (warning): for an hour after a successor has
-    //   [ignored a field](../children/types.md#states) of the state that it was handed
+    //   [ignored a field](../children/releases.md#converting-arguments-and-states) of the state that it was handed
     let symptom = Symptom::new("fields_ignored", C::KIND, &problem, remedy);
     if hub.shared().is_first_warning("fields_ignored", C::KIND) {
         let problem = symptom.message.as_str();

@@ -537,7 +537,7 @@ fn unpack_message<C: Child>(ctx: &Context<C>, entry: MailboxEntry) -> Option<(C:
             let cast = (cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?;
             Some((cast.0, None))
         }
-        MailboxEntry::Encoded(envelope) => match codec::decode(&envelope.payload) {
+        MailboxEntry::Encoded(envelope) => match codec::decode_message::<C>(&envelope.payload) {
             Ok(message) => {
                 let Envelope { payload, call, shortcut, .. } = envelope;
                 Some((message, call.map(|call| Caller::Encoded(call, Encoding::of(&payload), shortcut))))
@@ -612,7 +612,7 @@ async fn handle_message<C: Child>(
 /// Replies with an error to a call whose message cannot be decoded as `C::Message`, or counts such a cast.
 fn reject_undecodable<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
     if let Some(call) = envelope.call {
-        let reply = Err(truncated(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
+        let reply = Err(crate::CallRefusal::undecodable_reason(ctx.id(), C::KIND, &error.to_string()));
         report(ctx, ChildEvent::Replied { call, reply });
     } else {
         ctx.hub()

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 /// How a keyed message was made. A release can encode the same call differently, and so change its digest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Origin {
-    /// The [fingerprint](crate::probe::fingerprint) of the caller's message type.
+    /// The [fingerprint](layer::fingerprint) of the caller's message type.
     pub(crate) form: u64,
     /// The digest of the outside request from which the caller has built the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | 1 | [`Plain`] in bincode's standard configuration | needs no more |
 //! | 2 | the same, then [`Published`] | has published events |
-//! | 3 | [`Record`] in the value encoding of `docs/children/types.md`: MessagePack, with the names of fields | has rows, an index, requests, parked or unsent messages, or named keys |
+//! | 3 | [`Record`] in the value encoding of `docs/internals/values.md`: MessagePack, with the names of fields | has rows, an index, requests, parked or unsent messages, or named keys |
 //!
 //! Format 3 grows by fields that are omitted while they have their defaults. A release refuses a record with a field
 //! that it does not know, so it never erases one. Rows of the system area are encoded like the body of format 3.

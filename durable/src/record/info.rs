@@ -1,7 +1,7 @@
 //! Summaries of a record, for users and operators.
 
 use bytes::Bytes;
-use driver::{ChildId, layer};
+use driver::ChildId;
 use smol_str::SmolStr;
 
 use super::{Pending, Record, RequestId, Schedule, Sent, Stage};
@@ -136,7 +136,9 @@ impl SentMessage {
     /// The message, if its receiver has the kind `R` and it fits that kind's present type.
     #[must_use]
     pub fn message<R: Durable>(&self) -> Option<R::Message> {
-        layer::decode(&self.message).ok().filter(|_| self.kind == R::KIND)
+        crate::kind::decode_message::<R>(&self.message)
+            .ok()
+            .filter(|_| self.kind == R::KIND)
     }
 
     /// The message in JSON, if it has such a form.

@@ -1,90 +1,52 @@
 //! Checks a release of your program before it is deployed: in a unit test against the description of the last release,
 //! and against the live store. Begin with [`Release`]. `docs/durable/recipe-release.md` in the project's source has an example.
 
-mod compare;
-mod description;
-mod shape;
 mod store;
-mod values;
+mod versions;
 
-use std::any::type_name;
 use std::fmt;
 use std::marker::PhantomData;
+use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use driver::layer;
+use driver::Child;
+use driver::release::Part;
 use litemap::LiteMap;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
-use self::compare::Fault;
-use self::shape::{Found, Given, Samples, Shape};
 pub use self::store::StoreCheck;
-use crate::index::{Declared, Index};
+use self::versions::{IndexState, Read, Stored, Versioned};
+use crate::index::Index;
 use crate::kind::Durable;
-use crate::record::rows::Layout;
-use crate::record::{State, encode_value, is_default};
+use crate::record::{State, encode_value};
 use crate::requests::{Activity, Results};
 use crate::rows::table::Table;
 use crate::rows::{Log, Map, MapKey};
 use crate::tasks::{AnyKind, Typed, read_state};
 
-/// The durable kinds of one release of your program.
+/// The kinds of one release of your program. This is `process_hub::release::Release` with durable kinds added.
 ///
 /// A *place* names a type or a part of one, such as `order/message::Pay.cents`. Each problem begins with its place.
 #[derive(Default)]
 #[must_use]
 pub struct Release {
-    kinds: Vec<&'static str>,
-    /// By place.
-    parts: LiteMap<String, Part>,
-    samples: Given,
-    waivers: Vec<Waiver>,
-    mistakes: Vec<Problem>,
-}
-
-/// One call of [`Release::unused`], [`Release::one_way`] or [`Release::retired`].
-struct Waiver {
-    method: &'static str,
-    faults: &'static [Fault],
-    place: String,
+    all: driver::release::Release,
+    durable_kinds: Vec<&'static str>,
+    /// The states, maps and logs, by place.
+    versioned: LiteMap<String, Arc<Versioned>>,
 }
 
 /// The types of the kind `D`. List its maps, logs and activities, which the trait does not reveal.
 #[must_use]
 pub struct Types<D> {
     parts: LiteMap<String, Part>,
+    versioned: LiteMap<String, Arc<Versioned>>,
     kind: PhantomData<fn() -> D>,
 }
 
-/// Decodes a value of the given version, with any conversion. Returns the value encoded again.
-type Read = Box<dyn Fn(u32, &[u8], &Layout) -> Result<Bytes, String> + Send + Sync>;
-/// Decodes a state of the given version, and indexes it.
-type IndexState = fn(u32, &[u8]) -> Result<Option<Arc<Index>>, String>;
-
-/// One type, erased.
-struct Part {
-    describe: fn(&Given) -> (Shape, Found),
-    read: Read,
-    has_key: fn(&[u8]) -> bool,
-    stored: Option<Stored>,
-    /// Only a state has this.
-    index: Option<(Declared, IndexState)>,
-}
-
-/// The versions of a state, map or log.
-#[derive(Clone, Default, Serialize, Deserialize)]
-struct Stored {
-    version: u32,
-    reads: u32,
-    index_version: u32,
-    key: String,
-    has_own_version: bool,
-    #[serde(default, skip_serializing_if = "is_default")]
-    inherited: (u32, u32),
-    migrates: bool,
-}
+// These two types are no re-exports of the driver's, because the semver checks would report that as their removal.
 
 /// A reason not to deploy a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,83 +70,85 @@ impl Release {
         Self::default()
     }
 
-    /// Adds a kind.
+    /// Adds a durable kind.
     pub fn kind<D: Durable>(mut self, types: Types<D>) -> Self {
-        let places = Results::<D>::declared()
-            .activities()
-            .map(|it| format!("{}/activity/{}", D::KIND, it.policy.name))
-            .collect::<Vec<_>>();
-        let unlisted = places.iter().filter(|place| !types.parts.contains_key(*place));
-        self.mistakes
-            .extend(unlisted.map(|place| Problem::new(place, "list it with `Types::activity`".to_owned())));
-        self.mistakes
-            .extend(Typed::<D>(PhantomData).check().err().map(|text| Problem::new(D::KIND, text)));
-        self.kinds.push(D::KIND);
-
-        for (place, part) in types.parts {
-            self.parts.insert(place, part);
+        for activity in Results::<D>::declared().activities() {
+            let place = format!("{}/activity/{}", D::KIND, activity.policy.name);
+            if !types.parts.contains_key(&place) {
+                self.all = self.all.mistake(&place, "list it with `Types::activity`".to_owned());
+            }
+        }
+        if let Err(text) = Typed::<D>(PhantomData).check() {
+            self.all = self.all.mistake(D::KIND, text);
         }
 
-        self
+        self.durable_kinds.push(D::KIND);
+        for (place, versioned) in types.versioned {
+            self.versioned.insert(place, versioned);
+        }
+        Self { all: self.all.with_parts(D::KIND, types.parts), ..self }
+    }
+
+    /// Adds an ordinary kind: its arguments, messages and replies, and the state of the macro's option `handover`.
+    pub fn child<C: Child>(self) -> Self {
+        Self { all: self.all.child::<C>(), ..self }
+    }
+
+    /// Adds an ordinary kind whose own [`Child::prepare_handover`] returns `State::of` an `S`.
+    pub fn child_with_state<C: Child, S: Serialize + DeserializeOwned>(self) -> Self {
+        Self { all: self.all.child_with_state::<C, S>(), ..self }
     }
 
     /// Adds a value of a type that the check cannot describe: an untagged or internally tagged enum, a struct with
     /// `flatten`, or a type that validates its input. Give one for each variant. Only the samples of such a type are
     /// compared.
-    pub fn sample<T: Serialize + DeserializeOwned>(mut self, value: &T) -> Self {
-        let rewrite: fn(&serde_json::Value) -> _ = |json| serde_json::to_value(T::deserialize(json)?);
-        let samples = self
-            .samples
-            .entry(type_name::<T>())
-            .or_insert(Samples { values: Vec::new(), rewrite: Some(rewrite) });
-        match serde_json::to_value(value) {
-            Ok(json) => samples.values.push(json),
-            Err(error) => self
-                .mistakes
-                .push(Problem::new(type_name::<T>(), format!("a sample has no JSON form: {error}"))),
-        }
-
-        self
+    pub fn sample<T: Serialize + DeserializeOwned>(self, value: &T) -> Self {
+        Self { all: self.all.sample(value), ..self }
     }
 
     /// Confirms that this release knows a new variant, field or activity, but never writes it. The place of a message
     /// or query includes the reply of the same name. This excuses no change of a type or version.
     pub fn unused(self, place: &str) -> Self {
-        self.waive("unused", &[Fault::New, Fault::Erased], place)
+        Self { all: self.all.unused(place), ..self }
     }
 
     /// Accepts that the last release cannot read a place: its nodes refuse such values during the deployment, and there
     /// is no rollback. This excuses no field that those nodes would erase.
     pub fn one_way(self, place: &str) -> Self {
-        self.waive("one_way", &[Fault::New, Fault::Changed], place)
+        Self { all: self.all.one_way(place), ..self }
     }
 
     /// Confirms that the last release no longer writes a place, and that the store has no such values. For a field,
     /// it accepts that the stored values are lost.
     pub fn retired(self, place: &str) -> Self {
-        self.waive("retired", &[Fault::Forward], place)
+        Self { all: self.all.retired(place), ..self }
     }
 
-    fn waive(mut self, method: &'static str, faults: &'static [Fault], place: &str) -> Self {
-        self.waivers.push(Waiver { method, faults, place: place.to_owned() });
-        self
+    /// The description of this release's types, as JSON. Commit it with each release that you deploy.
+    ///
+    /// # Errors
+    /// When a type needs a [sample](Release::sample), or an activity is not listed.
+    pub fn describe(&self) -> Result<String, Problems> {
+        self.all.describe().map_err(Problems::from_driver)
     }
-}
 
-impl Waiver {
-    fn excuses(&self, fault: Fault, place: &str) -> bool {
-        let request = self
-            .place
-            .split_once("/message::")
-            .or_else(|| self.place.split_once("/query::"));
-        let is_reply = |(kind, method)| fault == Fault::New && is_within(place, &format!("{kind}/reply::{method}"));
-        self.faults.contains(&fault) && (is_within(place, &self.place) || request.is_some_and(is_reply))
+    /// Checks that this release and the described one can read each other's values.
+    ///
+    /// # Errors
+    /// Every change that would break a deployment or its rollback, and the errors of [`Release::describe`].
+    pub fn check(&self, last: &str) -> Result<(), Problems> {
+        self.all.check(last).map_err(Problems::from_driver)
     }
-}
 
-fn is_within(place: &str, outer: &str) -> bool {
-    let rest = place.strip_prefix(outer);
-    rest.is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['/', '.', ':', '[']))
+    /// [`Release::check`] against a file, for a unit test. If the environment variable `PROCESS_HUB_RECORD_RELEASE` is
+    /// set, it writes this release's description to the file instead, and keeps that file's notes on removed parameters.
+    ///
+    /// # Panics
+    /// When the check finds a problem, a waiver such as [`Release::unused`] excuses nothing, or the file cannot be used.
+    #[track_caller]
+    pub fn assert_follows(&self, file: impl AsRef<Path>) {
+        self.all.assert_follows(file);
+    }
 }
 
 impl<D: Durable> Types<D> {
@@ -195,22 +159,23 @@ impl<D: Durable> Types<D> {
         }
 
         let index: IndexState = |version, bytes| Index::of(&state::<D>(version, bytes)?);
-        let state = Part {
+        let state = Versioned {
             read: Box::new(|version, bytes, _| state::<D>(version, bytes).map(|it| encode_value(&it))),
-            stored: Some(Stored {
+            has_key: |_| true,
+            stored: Stored {
                 version: D::VERSION,
                 reads: D::READS,
                 index_version: D::INDEX_VERSION,
                 ..Stored::default()
-            }),
+            },
             index: Some((Typed::<D>(PhantomData).declared_index(), index)),
-            ..Part::of::<D>()
         };
 
-        let types = Self { parts: LiteMap::new(), kind: PhantomData }.with("state", state);
+        let types = Self { parts: LiteMap::new(), versioned: LiteMap::new(), kind: PhantomData };
         let types = types
-            .with("message", Part::of::<D::Message>())
-            .with("query", Part::of::<D::Query>());
+            .with_versions::<D>("state", state)
+            .with("message", Part::requests::<D::Message>(D::__MESSAGES, D::__ANSWERS))
+            .with("query", Part::requests::<D::Query>(D::__QUERIES, &[]));
         let types = types.with("reply", Part::of::<D::Reply>());
         let types = D::ALARM_NAMES
             .iter()
@@ -272,7 +237,16 @@ impl<D: Durable> Types<D> {
                 .map_err(|refusal| format!("a row {}", refusal.text))
         });
 
-        self.with(&table.label(), Part { read, has_key, stored: Some(stored), ..Part::of::<V>() })
+        self.with_versions::<V>(&table.label(), Versioned { read, has_key, stored, index: None })
+    }
+
+    fn with_versions<T: Serialize + DeserializeOwned>(mut self, name: &str, versioned: Versioned) -> Self {
+        let versioned = Arc::new(versioned);
+        self.versioned.insert(format!("{}/{name}", D::KIND), versioned.clone());
+
+        let version = versioned.stored.version;
+        let part = Part::stored::<T>(versioned.clone(), move |bytes| versioned.read_recorded(version, bytes));
+        self.with(name, part)
     }
 
     fn with(mut self, name: &str, part: Part) -> Self {
@@ -287,24 +261,6 @@ impl<D: Durable> Default for Types<D> {
     }
 }
 
-impl Part {
-    fn of<T: Serialize + DeserializeOwned>() -> Self {
-        let decode: fn(&[u8]) -> _ = |bytes| {
-            layer::decode::<T>(bytes)
-                .map(|it| encode_value(&it))
-                .map_err(|error| error.to_string())
-        };
-        let read: Read = Box::new(move |_, bytes, _| decode(bytes));
-        Self {
-            describe: shape::describe::<T>,
-            read,
-            has_key: |_| true,
-            stored: None,
-            index: None,
-        }
-    }
-}
-
 impl Problem {
     fn new(place: &str, text: String) -> Self {
         Self { place: place.to_owned(), text }
@@ -314,6 +270,16 @@ impl Problem {
 impl Problems {
     fn of(problems: Vec<Problem>) -> Result<(), Self> {
         if problems.is_empty() { Ok(()) } else { Err(Self(problems)) }
+    }
+
+    fn from_driver(problems: driver::release::Problems) -> Self {
+        Self(
+            problems
+                .list()
+                .iter()
+                .map(|it| Problem::new(&it.place, it.text.clone()))
+                .collect(),
+        )
     }
 
     /// The problems.
@@ -335,7 +301,7 @@ impl std::error::Error for Problems {}
 
 impl fmt::Debug for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Release").field("kinds", &self.kinds).finish_non_exhaustive()
+        self.all.fmt(f)
     }
 }
 

@@ -6,12 +6,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use driver::ChildId;
 
-use super::{Part, Problem, Problems, Release};
+use super::versions::Versioned;
+use super::{Problem, Problems, Release};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::BATCH;
 use crate::machine::space;
 use crate::record::export::after;
-use crate::record::rows::{Layout, Name};
+use crate::record::rows::Name;
 use crate::record::spill::{Item, is_item};
 use crate::record::{Keys, MAX_RECORD, Pending, Record, Sent, Stage, decode_value};
 use crate::store::{Key, ListPage, Listing, Loaded, Read, RowRead, StateStore};
@@ -43,7 +44,7 @@ struct Scan<'a> {
 type Child<'a> = (&'a str, &'a ChildId);
 
 impl Release {
-    /// Decodes all that the listed kinds have in a hub's store: states, rows, pending requests and their results, unsent
+    /// Decodes all that the listed durable kinds have in a hub's store: states, rows, pending requests and their results, unsent
     /// and parked messages, and remembered replies. It also runs conversions and indexes. It needs no node, and sends
     /// the store only reads, so the deployed release can go on meanwhile.
     ///
@@ -57,7 +58,7 @@ impl Release {
         let mut records = 0;
 
         let mut rows = 0;
-        for kind in &self.kinds {
+        for kind in &self.durable_kinds {
             let mut listing = Listing { space: space(hub, kind), after: None, limit: BATCH, with_deleted: true };
             loop {
                 let ListPage { ids, next } = store.list_page(&listing).await?;
@@ -143,8 +144,8 @@ impl Scan<'_> {
         match item {
             Item::Request(_, pending) => self.request(child, pending),
             Item::Message(_, sent) | Item::Report(_, sent) => self.message(child, sent),
-            Item::Alarm(name, _) if !self.release.parts.contains_key(&format!("{}/alarm/*", child.0)) => {
-                self.run(child, format!("{}/alarm/{name}", child.0), |_| Ok(()));
+            Item::Alarm(name, _) if self.release.all.part(&format!("{}/alarm/*", child.0)).is_none() => {
+                self.find(child, format!("{}/alarm/{name}", child.0));
             }
             Item::Alarm(..) | Item::Lane(..) => {}
         }
@@ -156,7 +157,7 @@ impl Scan<'_> {
         let (request, result) = match pending.key() {
             Some(_) => (format!("{kind}/activity/{name}"), format!("{kind}/output/{name}")),
             None => {
-                self.run(child, format!("{kind}/ask/{name}"), |_| Ok(()));
+                self.find(child, format!("{kind}/ask/{name}"));
                 (format!("{name}/message"), format!("{name}/reply"))
             }
         };
@@ -202,16 +203,28 @@ impl Scan<'_> {
         }
     }
 
-    fn read(&mut self, child: Child<'_>, place: String, bytes: &[u8]) {
-        self.run(child, place, |part| (part.read)(0, bytes, &Layout::default()).map(drop));
+    /// Checks that the release has this place.
+    fn find(&mut self, child: Child<'_>, place: String) {
+        let checked = self.release.all.part(&place).map(|_| Ok(()));
+        self.note(child, place, checked);
     }
 
-    fn run(&mut self, child: Child<'_>, place: String, check: impl FnOnce(&Part) -> Result<(), String>) {
-        let checked = match self.release.parts.get(&place) {
-            Some(part) => catch_unwind(AssertUnwindSafe(|| check(part))).unwrap_or(Err("it causes a panic".to_owned())),
-            None => Err("this release does not list or declare it".to_owned()),
-        };
-        if let Err(text) = checked {
+    fn read(&mut self, child: Child<'_>, place: String, bytes: &[u8]) {
+        let checked = self.release.all.part(&place).map(|part| part.rewrite(bytes).map(drop));
+        self.note(child, place, checked);
+    }
+
+    fn run(&mut self, child: Child<'_>, place: String, check: impl FnOnce(&Versioned) -> Result<(), String>) {
+        let checked =
+            self.release.versioned.get(&place).map(|part| {
+                catch_unwind(AssertUnwindSafe(|| check(part))).unwrap_or(Err("it causes a panic".to_owned()))
+            });
+        self.note(child, place, checked);
+    }
+
+    /// `checked` is `None` for a place that the release lacks.
+    fn note(&mut self, child: Child<'_>, place: String, checked: Option<Result<(), String>>) {
+        if let Err(text) = checked.unwrap_or_else(|| Err("this release does not list or declare it".to_owned())) {
             self.fail(child, place, &text);
         }
     }

@@ -41,7 +41,7 @@ impl<D: Durable> Results<D> {
     /// Lets the kind [run](crate::Turn::run) the activity `A`. `message` is usually a variant of the kind's message
     /// type, such as `Charged(Charge, Result<Receipt, Failure>)`.
     pub fn activity<A: Activity>(&mut self, message: fn(A, Result<A::Output, Failure>) -> D::Message) -> &mut Self {
-        self.activities.push((AnyActivity::of::<A>(), convert(message)));
+        self.activities.push((AnyActivity::of::<A>(), convert(layer::decode, message)));
         self
     }
 
@@ -60,7 +60,7 @@ impl<D: Durable> Results<D> {
         &mut self,
         message: impl Fn(R::Message, Result<R::Reply, Failure>) -> D::Message + 'static,
     ) -> &mut Self {
-        self.asks.push((R::KIND, convert(message)));
+        self.asks.push((R::KIND, convert(crate::kind::decode_message::<R>, message)));
         self
     }
 
@@ -147,7 +147,8 @@ fn misfit(error: CodecError) -> Refusal {
     Refusal::new(Why::BadMessage, format!("the request or its result does not fit this release: {error}"))
 }
 
-fn convert<Q: DeserializeOwned, T: DeserializeOwned, M>(
+fn convert<Q: 'static, T: DeserializeOwned, M>(
+    decode_request: fn(&[u8]) -> Result<Q, CodecError>,
     message: impl Fn(Q, Result<T, Failure>) -> M + 'static,
 ) -> Convert<M> {
     Box::new(move |request, result| {
@@ -155,7 +156,7 @@ fn convert<Q: DeserializeOwned, T: DeserializeOwned, M>(
             Ok(output) => Ok(layer::decode(&output)?),
             Err(failure) => Err(failure),
         };
-        Ok(message(layer::decode(request)?, result))
+        Ok(message(decode_request(request)?, result))
     })
 }
 

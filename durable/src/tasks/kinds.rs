@@ -17,7 +17,7 @@ use super::shard::Range;
 use super::{DurableLayer, Reader, Shard};
 use crate::env::Env;
 use crate::index::{Declared, Index};
-use crate::kind::{Durable, OldState, Parked};
+use crate::kind::{Durable, OldState, Parked, decode_message, decode_query};
 use crate::machine::{Address, Job, KindConfig, Note, Ran, Work, space};
 use crate::record::{MAX_RECORD, Order, Pending, Receiver, State, brief};
 use crate::requests::{AnyActivity, Results};
@@ -104,7 +104,7 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 
     fn fingerprint(&self) -> u64 {
-        crate::probe::fingerprint::<D::Message>((D::VERSION, D::READS))
+        layer::fingerprint::<D::Message>((D::VERSION, D::READS))
     }
 
     fn declared_index(&self) -> Declared {
@@ -117,8 +117,8 @@ impl<D: Durable> AnyKind for Typed<D> {
 
     fn can_read(&self, payload: Payload, bytes: &[u8]) -> bool {
         match payload {
-            Payload::Message => layer::decode::<D::Message>(bytes).is_ok(),
-            Payload::Query => layer::decode::<D::Query>(bytes).is_ok(),
+            Payload::Message => decode_message::<D>(bytes).is_ok(),
+            Payload::Query => decode_query::<D>(bytes).is_ok(),
             Payload::Reply => layer::decode::<D::Reply>(bytes).is_ok(),
         }
     }
@@ -254,13 +254,13 @@ pub(crate) async fn run<D: Durable>(
     let mut rolls_back = false;
     let reply = match &work {
         Work::Query(query) => {
-            let reply = child.query_rows(layer::decode(query).map_err(misfit)?, &turn.rows).await;
+            let reply = child.query_rows(decode_query::<D>(query).map_err(misfit)?, &turn.rows).await;
             let reply = layer::encode(&reply, MAX_MESSAGE);
             let done = |reply| Ran::Done { state: None, orders: Vec::new(), reply };
             return Ok(reply.map_or_else(|error| Ran::Failed(format!("its reply cannot be sent: {error}")), done));
         }
         Work::Handle(message) | Work::Receive { message, .. } => {
-            let reply = child.handle(layer::decode(message).map_err(misfit)?, &mut turn).await;
+            let reply = child.handle(decode_message::<D>(message).map_err(misfit)?, &mut turn).await;
             encode_reply::<D>(&reply, &mut rolls_back)
         }
         Work::Result(pending) => {

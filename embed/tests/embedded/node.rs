@@ -19,7 +19,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[error("cannot count")]
 struct Uncountable(#[source] BoxError);
 
-/// Children that count their messages. A child fails to handle an empty message, and cannot start with arguments.
+/// Children that count their messages. A child fails to handle an empty message, decodes only text, and cannot start with arguments.
 #[derive(Default)]
 pub(crate) struct Counters {
     pub(crate) is_busy: bool,
@@ -39,6 +39,7 @@ impl Children for Counters {
 
     fn handle(&mut self, count: &mut u8, message: &[u8]) -> Result<Vec<u8>, BoxError> {
         message.first().ok_or_else(|| Uncountable("an empty message".into()))?;
+        str::from_utf8(message).map_err(process_hub_embed::Undecodable::new)?;
         *count += 1;
         Ok(vec![*count])
     }
@@ -201,6 +202,19 @@ fn failed_child_leaves_its_mailbox_to_the_next_instance() {
 
     game.1.is_busy = false;
     assert_eq!(game.pump(), [(call, counted(1))]);
+}
+
+#[test]
+fn an_undecodable_message_is_known_to_be_unhandled() {
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    let mut failure = |message: &'static [u8]| {
+        game.0.call(id("a"), message, MINUTE);
+        let [(_, Reply::Call(Err(error)))] = &game.pump()[..] else { panic!("the call has not failed") };
+        (error.is_undecodable(), error.may_have_been_handled())
+    };
+
+    assert_eq!(failure(b"\xff"), (true, false));
+    assert_eq!(failure(b""), (false, true));
 }
 
 #[test]

@@ -40,6 +40,11 @@ impl SerdeOptions {
         self.0.iter().filter(move |option| option.path().is_ident(name))
     }
 
+    /// The name from `rename = "…"`.
+    pub(crate) fn new_name(&self) -> Option<String> {
+        self.all("rename").find_map(text)
+    }
+
     pub(crate) fn has(&self, name: &str) -> bool {
         self.all(name).next().is_some()
     }

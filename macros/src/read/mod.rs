@@ -192,7 +192,7 @@ impl Kind {
     }
 
     /// A type from the block, for use outside the block.
-    fn resolve_self(&self, written: impl ToTokens) -> TokenStream {
+    pub(crate) fn resolve_self(&self, written: impl ToTokens) -> TokenStream {
         types::replace_self(written.into_token_stream(), &self.ty())
     }
 

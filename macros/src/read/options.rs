@@ -180,7 +180,7 @@ fn name_among(option: &ParseNestedMeta<'_>, known: &[&'static str]) -> syn::Resu
 pub(crate) struct MethodOptions {
     pub(super) name: Option<String>,
     pub(super) aliases: Vec<String>,
-    pub(super) form: Option<ArgumentForm>,
+    pub(crate) form: Option<ArgumentForm>,
     pub(super) is_untagged: bool,
     /// The sort of a result that is not an activity's.
     pub(super) role: Option<Role>,

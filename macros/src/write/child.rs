@@ -5,7 +5,7 @@ use quote::{quote, quote_spanned};
 use syn::spanned::Spanned;
 
 use super::enums::{Enums, tuple};
-use super::{allow_lints, invoke, with_child_error};
+use super::{allow_lints, invoke, signatures, with_child_error};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
@@ -32,6 +32,8 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let handover = super::handover::callbacks(kind);
     let mailbox = kind.options.mailbox.iter();
     let idle = kind.options.idle.iter();
+    let start_signature = signatures::of_start(kind, start);
+    let message_signatures = signatures::of_requests(kind, "__MESSAGES", &enums.messages);
     let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
     quote! {
         impl ::process_hub::Child for #ty {
@@ -41,6 +43,8 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             type Args = #args;
             type Message = #message;
             type Reply = #reply;
+            #start_signature
+            #message_signatures
 
             #allow
             async fn start(

@@ -5,7 +5,7 @@ use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 
 use super::enums::Enums;
-use super::{allow_lints, checks, invoke, with_child_error};
+use super::{allow_lints, checks, invoke, signatures, slice_constant, with_child_error};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
@@ -45,6 +45,9 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
     let callbacks = callbacks.iter().flatten();
     let allow = allow_lints(kind);
+    let message_signatures = signatures::of_requests(kind, "__MESSAGES", &enums.messages);
+    let query_signatures = signatures::of_requests(kind, "__QUERIES", &enums.queries);
+    let answers = signatures::of_answers(kind, &enums.messages);
     let bound = checks::state_bound(kind);
     quote! {
         impl ::process_hub::durable::Durable for #ty #bound {
@@ -53,6 +56,9 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             type Query = #query;
             type Reply = #reply;
             const HAS_UNTAGGED_METHOD: bool = #is_ambiguous;
+            #message_signatures
+            #query_signatures
+            #answers
             #alarm_names
             #rows
             #(#allow #callbacks)*
@@ -255,7 +261,7 @@ fn alarm_names(kind: &Kind) -> TokenStream {
         },
     );
 
-    quote!(const ALARM_NAMES: &'static [&'static str] = &[#(#names),*];)
+    slice_constant(kind, "ALARM_NAMES", &quote!(&'static str), names)
 }
 
 fn alarm(kind: &Kind) -> TokenStream {

@@ -11,8 +11,16 @@ pub(super) fn callbacks(kind: &Kind) -> Option<TokenStream> {
         Handover::Whole { kept } => (quote!(*self), &kept[..]),
         Handover::Only(field) => (quote!(self.#field), &[][..]),
     };
+    let shown = match kind.options.handover.as_ref()? {
+        Handover::Whole { .. } => quote!(__child),
+        Handover::Only(field) => quote!(&__child.#field),
+    };
     let helpers = quote_spanned!(kind.ty().span()=> ::process_hub::__private::Moved);
     Some(quote! {
+        fn __show_moved(__to: &mut impl ::process_hub::__private::MovedType) {
+            #helpers::show::<Self>(|__child| #shown, __to);
+        }
+
         async fn prepare_handover(
             &mut self,
             _: &mut ::process_hub::Context<Self>,

@@ -9,6 +9,7 @@ mod durable;
 mod enums;
 mod gateway;
 mod handover;
+mod signatures;
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
@@ -60,6 +61,27 @@ fn allow_lints(kind: &Kind) -> TokenStream {
         #[allow(unreachable_code, unreachable_patterns, unreachable_pub, unused_imports, unused_variables)]
         #[allow(clippy::all, clippy::pedantic, clippy::expect_used)]
         #deprecated
+    }
+}
+
+/// A constant of the kind's trait whose value is a slice. The slice comes from a function, because the compiler crashes
+/// on such a literal in an `impl` whose state has failed its check.
+fn slice_constant(
+    kind: &Kind,
+    name: &str,
+    item: &TokenStream,
+    items: impl Iterator<Item = TokenStream>,
+) -> TokenStream {
+    let name = Ident::new(name, Span::call_site());
+    let allow = allow_lints(kind);
+    quote! {
+        #allow
+        const #name: &'static [#item] = {
+            const fn __items() -> &'static [#item] {
+                const { &[#(#items),*] }
+            }
+            __items()
+        };
     }
 }
 

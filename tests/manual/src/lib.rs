@@ -40,6 +40,7 @@ mod pages {
         recipe_watcher = "docs/children/recipe-watcher.md",
         recipe_web = "docs/durable/recipe-web.md",
         recovery = "docs/operate/recovery.md",
+        releases = "docs/children/releases.md",
         replication = "docs/strategies/replication.md",
         running = "docs/operate/running.md",
         runtimes = "docs/core/runtimes.md",
@@ -50,7 +51,6 @@ mod pages {
         testing = "docs/children/testing.md",
         timers = "docs/children/timers.md",
         tutorial = "docs/start/tutorial.md",
-        types = "docs/children/types.md",
         upgrading = "docs/operate/upgrading.md",
     );
     pages!(

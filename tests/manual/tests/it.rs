@@ -5,6 +5,7 @@
 mod carts;
 mod causes;
 mod game;
+mod releases;
 mod threads;
 mod tickets;
 

@@ -121,7 +121,7 @@ pub(crate) fn inherit<C: Child>(
         return Ok(());
     };
 
-    let decoded = codec::decode_state::<C::Message>(&message).map_err(|error| unfit(&name, &error.into()))?;
+    let decoded = codec::decode_request(&message, C::__MESSAGES).map_err(|error| unfit(&name, &error.into()))?;
     let sends = match period {
         None => Sends::Once(Event::Message(decoded)),
         Some(period) => Sends::every(period, message),

@@ -36,7 +36,7 @@ pub(super) enum Sends<M> {
 
 impl<C: Child> Sends<Event<C>> {
     pub(super) fn every(period: Duration, encoded: Bytes) -> Self {
-        let decode = |encoded: &[u8]| match codec::decode_state(encoded) {
+        let decode = |encoded: &[u8]| match codec::decode_request(encoded, C::__MESSAGES) {
             Ok(message) => Event::Message(message),
             Err(error) => Event::Run(Box::new(move |_, ctx: &mut Context<C>| {
                 ctx.fail(ChildError::new(format!("the message of an interval cannot be decoded: {error}")));

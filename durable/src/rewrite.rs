@@ -1,16 +1,13 @@
 //! Finds the changes that a value suffers when a user's type reads it and writes it again.
 
-mod tree;
-
 use std::mem::discriminant;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use driver::layer;
+use driver::layer::{self, Branch, Tree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::tree::{Branch, Tree};
 use crate::kind::Durable;
 use crate::record::{brief, digest, encode_value};
 use crate::wire::MAX_MESSAGE;

@@ -12,8 +12,8 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use driver::core::hashing::stable_hash;
 use litemap::LiteMap;
+use process_hub_core::hashing::stable_hash;
 use serde::de::{self, DeserializeOwned};
 
 use self::answers::Probe;
@@ -155,7 +155,8 @@ impl Prober {
 
 /// A hash of a type's fields, variants and scalars. `versions` stand in for the parts that the type does not reveal.
 /// This runs in production, so it invents no value, and sees neither a map's values nor a tuple's later elements.
-pub(crate) fn fingerprint<T: DeserializeOwned>(versions: (u32, u32)) -> u64 {
+#[must_use]
+pub fn fingerprint<T: DeserializeOwned>(versions: (u32, u32)) -> u64 {
     let prober = Prober { invents_nothing: true, ..Prober::default() };
     let mut paths = vec![Vec::new()];
     let mut words = String::new();

@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::Problem;
 use super::shape::Shape;
-use crate::record::encode_value;
-use crate::rewrite::{Branch, Tree};
+use crate::reflect::encode_value;
+use crate::reflect::tree::{Branch, Tree};
 
 /// Decodes a value with this release's type, and encodes the result.
-type Rewrite<'a> = &'a dyn Fn(&[u8]) -> Result<Bytes, String>;
+pub type Rewrite<'a> = &'a dyn Fn(&[u8]) -> Result<Bytes, String>;
 
 /// The recorded values of one type.
 pub(super) struct Recorded<'a> {
@@ -55,19 +55,11 @@ fn walk<'a>(tree: &'a Tree, path: &[Branch<'a>], visit: &mut dyn FnMut(&[Branch<
     }
 }
 
-fn without_options(shape: &Shape) -> &Shape {
-    if let Shape::Option(inner) = shape {
-        without_options(inner)
-    } else {
-        shape
-    }
-}
-
 impl Recorded<'_> {
     /// The place and the shape at the end of a path. `None` for a part that the last release did not read.
     fn follow(&self, path: &[Branch<'_>]) -> Option<(String, &Shape)> {
         path.iter()
-            .try_fold((self.place.to_owned(), without_options(self.shape)), |(place, shape), branch| {
+            .try_fold((self.place.to_owned(), self.shape.without_options()), |(place, shape), branch| {
                 let (place, inner) = match (shape, branch) {
                     (Shape::List(inner) | Shape::Map(_, inner), _) => (format!("{place}[]"), &**inner),
                     (Shape::Tuple(elements), Branch::Item(at)) => (format!("{place}.{at}"), elements.get(*at)?),
@@ -82,7 +74,7 @@ impl Recorded<'_> {
                     _ => return None,
                 };
 
-                Some((place, without_options(inner)))
+                Some((place, inner.without_options()))
             })
     }
 
@@ -102,6 +94,19 @@ impl Recorded<'_> {
             true
         });
         places
+    }
+
+    /// Leaves out the values that have one of these places, even with nil.
+    pub(super) fn without(self, places: &[String]) -> Self {
+        let has_none = |value: &&Vec<u8>| {
+            let mut has_one = false;
+            walk(&Tree::of(value).unwrap_or(Tree::Nil(None)), &[], &mut |path, part| {
+                has_one |= self.place_of(path, part).is_some_and(|place| places.contains(&place));
+                !has_one
+            });
+            !has_one
+        };
+        Self { values: self.values.iter().filter(has_none).cloned().collect(), ..self }
     }
 
     /// The outermost fields that a conversion never reads: it succeeds although their values fit no type.

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use driver::layer;
-use litemap::LiteMap;
+use process_hub_codec::parameters::Signature;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::probe::{Form, Halt, Names, Prober, Step, then};
-use crate::record::is_default;
+use super::parameters::{Content, Parameters};
+use crate::layer;
+use crate::reflect::probe::{Form, Halt, Names, Prober, Step, then};
 
 /// No field or variant has this name.
 const UNKNOWN: &str = "\0";
@@ -46,6 +46,12 @@ pub(super) struct Member {
     pub(super) is_required: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) may_be_omitted: bool,
+    /// The member's place in the order of its declaration.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) position: usize,
+    /// Only the variant of a method has these.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) parameters: Option<Parameters>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,6 +65,44 @@ pub(super) struct Samples {
 
 /// The user's samples, by the name of their type.
 pub(super) type Given = BTreeMap<&'static str, Samples>;
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+impl Shape {
+    pub(super) fn is_scalar(&self, name: &str) -> bool {
+        matches!(self, Self::Scalar(own) if own == name)
+    }
+
+    pub(super) fn without_options(&self) -> &Self {
+        if let Self::Option(inner) = self {
+            inner.without_options()
+        } else {
+            self
+        }
+    }
+
+    pub(super) fn variant_mut(&mut self, name: &str) -> Option<&mut Member> {
+        let Self::Enum(variants) = self else { return None };
+        variants.members.get_mut(name)
+    }
+
+    /// Gives the variants of an enum of messages their parameters.
+    pub(super) fn add_parameters(&mut self, signatures: &[Signature]) {
+        for signature in signatures {
+            if let Some(variant) = signature.names.first().and_then(|name| self.variant_mut(name)) {
+                variant.parameters = Some(Parameters::of(signature));
+            }
+        }
+    }
+}
+
+impl Member {
+    pub(super) fn content(&self) -> Content<'_> {
+        Content { shape: &self.shape, parameters: self.parameters.as_ref() }
+    }
+}
 
 impl Members {
     pub(super) fn reading(&self, name: &str) -> Option<&Member> {
@@ -180,24 +224,39 @@ impl Walk<'_> {
     fn members<T: Serialize + DeserializeOwned>(
         &mut self,
         path: &[Step],
-        groups: LiteMap<String, Vec<&'static str>>,
+        groups: Vec<(String, Vec<&'static str>)>,
         step: fn(&'static str) -> Step,
     ) -> Members {
         let accepts_others = self.prober.look::<T>(&then(path, step(UNKNOWN))).is_some();
-        let member = |(own, names): (String, Vec<&'static str>)| {
+        let member = |(position, (own, names)): (usize, (String, Vec<&'static str>))| {
             let (main, aliases): (Vec<&str>, Vec<&str>) = names.iter().partition(|name| **name == own);
             let shape = self.shape::<T>(&then(path, step(main.first().unwrap_or(&names[0]))));
             let aliases = aliases.into_iter().map(str::to_owned).collect();
-            (own, Member { shape, aliases, is_required: false, may_be_omitted: false })
+            (
+                own,
+                Member {
+                    shape,
+                    aliases,
+                    is_required: false,
+                    may_be_omitted: false,
+                    position,
+                    parameters: None,
+                },
+            )
         };
-        Members { members: groups.into_iter().map(member).collect(), accepts_others }
+        Members { members: groups.into_iter().enumerate().map(member).collect(), accepts_others }
     }
 }
 
-fn grouped(names: Names, own_name: impl Fn(&'static str) -> String) -> LiteMap<String, Vec<&'static str>> {
-    let mut groups = LiteMap::<_, Vec<_>>::new();
+/// The names of each member, in the order of their declaration.
+fn grouped(names: Names, own_name: impl Fn(&'static str) -> String) -> Vec<(String, Vec<&'static str>)> {
+    let mut groups = Vec::<(String, Vec<_>)>::new();
     for name in names {
-        groups.entry(own_name(name)).or_default().push(*name);
+        let own = own_name(name);
+        match groups.iter_mut().find(|(known, _)| *known == own) {
+            Some((_, group)) => group.push(*name),
+            None => groups.push((own, vec![*name])),
+        }
     }
     groups
 }

@@ -7,7 +7,7 @@ use super::shape::{Members, Samples, Shape};
 
 /// The direction of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub enum Way {
     /// This release reads the values of the last one.
     Forward,
     /// The last release reads the values of this one, during the deployment and after a rollback.
@@ -16,7 +16,7 @@ pub(super) enum Way {
 
 /// The category of a problem, which determines the waivers that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub enum Fault {
     /// This release cannot read a value of the last one, or loses a part of it.
     Forward,
     /// The last release refuses a variant, field or request that is new.
@@ -27,29 +27,31 @@ pub(super) enum Fault {
     Erased,
 }
 
-pub(super) type Finding = (Fault, Problem);
+/// A problem with its category.
+pub type Finding = (Fault, Problem);
 
-/// `erases` is whether the reader would store a value again without the fields that it does not know.
-pub(super) fn shapes(way: Way, erases: bool, place: &str, written: &Shape, read: &Shape) -> Vec<Finding> {
-    let mut comparison = Comparison { way, erases, found: Vec::new() };
-    comparison.shapes(place, written, read);
-    comparison.found
-}
-
-struct Comparison {
-    way: Way,
+/// Collects the problems of one direction.
+pub(super) struct Comparison {
+    pub(super) way: Way,
+    /// Whether the reader would store a value again without the fields that it does not know.
     erases: bool,
-    found: Vec<Finding>,
+    pub(super) found: Vec<Finding>,
+    /// The places of the methods whose arguments have another layout in each release.
+    pub(super) relaid: Vec<String>,
 }
 
 impl Comparison {
+    pub(super) fn new(way: Way, erases: bool) -> Self {
+        Self { way, erases, found: Vec::new(), relaid: Vec::new() }
+    }
+
     /// `back` is the category of the problem if the last release is the reader.
-    fn report(&mut self, back: Fault, place: &str, text: String) {
+    pub(super) fn report(&mut self, back: Fault, place: &str, text: String) {
         self.found.push((self.way.fault(back), Problem::new(place, text)));
     }
 
     /// The writer's name and the reader's.
-    fn names(&self) -> (&'static str, &'static str) {
+    pub(super) fn names(&self) -> (&'static str, &'static str) {
         if self.way == Way::Forward {
             ("the last release", "this release")
         } else {
@@ -57,7 +59,7 @@ impl Comparison {
         }
     }
 
-    fn shapes(&mut self, place: &str, written: &Shape, read: &Shape) {
+    pub(super) fn shapes(&mut self, place: &str, written: &Shape, read: &Shape) {
         match (written, read) {
             (Shape::Again, _) | (_, Shape::Again) => {}
             (Shape::Scalar(written), Shape::Scalar(read)) if holds(read, written) => {}
@@ -141,12 +143,12 @@ impl Comparison {
             let place = format!("{place}::{name}");
             let text = match read.reading(name) {
                 Some(reading) => {
-                    self.shapes(&place, &variant.shape, &reading.shape);
+                    self.arguments(&place, variant.content(), reading.content());
                     continue;
                 }
                 None if variant.aliases.iter().any(|alias| read.members.contains_key(alias)) => self.renamed(),
                 // `#[serde(other)]` takes only variants without content.
-                None if read.accepts_others && matches!(&variant.shape, Shape::Scalar(it) if it == "nothing") => {
+                None if read.accepts_others && variant.shape.is_scalar("nothing") => {
                     if self.erases {
                         let remedy = "raise `READS`, and use the variant one release later";
                         let text = format!("the last release would store this variant as its `other`: {remedy}");
@@ -200,6 +202,18 @@ impl Comparison {
 impl Way {
     pub(super) fn fault(self, back: Fault) -> Fault {
         if self == Self::Forward { Fault::Forward } else { back }
+    }
+
+    /// The problem of an ordinary kind that hands over a state only in the writer's release.
+    pub(super) fn lacks_handover(self, place: &str) -> String {
+        match self {
+            Self::Forward => format!(
+                "this release takes no state, so the children would stay on the old nodes: keep the handover, or accept the loss with `.retired({place:?})`"
+            ),
+            Self::Back => format!(
+                "the last release takes no state, so a child cannot move back: give up the rollback with `.one_way({place:?})`"
+            ),
+        }
     }
 
     /// The problem of a thing that only the writer has.

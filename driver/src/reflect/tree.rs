@@ -7,11 +7,13 @@ use bytes::Bytes;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 
-use crate::record::encode_value;
+use super::encode_value;
 
+/// An encoded value without its type.
+#[allow(missing_docs, reason = "the variants are those of MessagePack")]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(untagged)]
-pub(crate) enum Tree {
+pub enum Tree {
     /// `None` or a unit, within any number of `Some`.
     Nil(Option<Box<Self>>),
     Flag(bool),
@@ -29,9 +31,11 @@ fn from_bits<S: serde::Serializer>(bits: &u64, serializer: S) -> Result<S::Ok, S
 }
 
 /// Leads from a list or a map to one of its parts.
-#[derive(Clone, Copy)]
-pub(crate) enum Branch<'a> {
+#[derive(Clone, Copy, Debug)]
+pub enum Branch<'a> {
+    /// The item at this position.
     Item(usize),
+    /// The value of this key.
     Key(&'a Tree),
 }
 
@@ -39,17 +43,18 @@ pub(crate) enum Branch<'a> {
 type OnChange<'a, 'f> = &'f mut dyn FnMut(&[Branch<'a>], &'a Tree, Option<&Tree>);
 
 impl Tree {
-    pub(crate) fn of(bytes: &[u8]) -> Option<Self> {
-        driver::layer::decode(bytes).ok()
+    /// `None` unless the bytes are MessagePack.
+    pub fn of(bytes: &[u8]) -> Option<Self> {
+        crate::codec::decode_state(bytes).ok()
     }
 
     /// A value that fits no type: no struct has such keys, and no map has values of both types.
-    pub(crate) fn misfit() -> Self {
+    pub fn misfit() -> Self {
         Self::Map([(Self::Nil(None), Self::List(Vec::new())), (Self::Flag(false), Self::Flag(true))].into())
     }
 
     /// Whether this looks like the default of a field that is not used yet.
-    pub(crate) fn is_blank(&self) -> bool {
+    pub fn is_blank(&self) -> bool {
         match self {
             Self::Nil(None) | Self::Flag(false) | Self::Unsigned(0) | Self::Float(0) => true,
             Self::Text(text) => text.is_empty(),
@@ -61,7 +66,7 @@ impl Tree {
     }
 
     /// The encoded value, with `new` at the end of the path.
-    pub(crate) fn with(&self, path: &[Branch<'_>], new: Self) -> Bytes {
+    pub fn with(&self, path: &[Branch<'_>], new: Self) -> Bytes {
         let mut whole = self.clone();
         let part = path.iter().try_fold(&mut whole, |tree, branch| match (tree, branch) {
             (Self::List(items), Branch::Item(at)) => items.get_mut(*at),
@@ -76,7 +81,7 @@ impl Tree {
     }
 
     /// Visits the innermost parts that `other` lacks or has changed. A list may be a hash set, so order does not count.
-    pub(crate) fn changes<'a>(&'a self, other: Option<&Self>, path: &mut Vec<Branch<'a>>, visit: OnChange<'a, '_>) {
+    pub fn changes<'a>(&'a self, other: Option<&Self>, path: &mut Vec<Branch<'a>>, visit: OnChange<'a, '_>) {
         let parts: Vec<_> = match (self, other) {
             _ if Some(self) == other => return,
             (Self::Map(entries), Some(Self::Map(others))) => entries

@@ -1,0 +1,228 @@
+//! Checks a release of your program before it is deployed, in a unit test against the description of the last release.
+//! Begin with [`Release`]. Needs the feature `json`. `docs/children/releases.md` in the project's source has an example.
+
+mod bincode;
+mod change;
+mod compare;
+mod confusion;
+mod description;
+mod parameters;
+mod part;
+mod shape;
+mod values;
+
+use std::any::type_name;
+use std::fmt;
+
+use litemap::LiteMap;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+#[doc(hidden)]
+pub use self::change::Change;
+#[doc(hidden)]
+pub use self::compare::{Fault, Finding, Way};
+use self::part::MovedPart;
+#[doc(hidden)]
+pub use self::part::{Answer, Part, Versions};
+use self::shape::{Given, Samples};
+#[doc(hidden)]
+pub use self::values::Rewrite;
+use crate::child::{Child, has_handover};
+
+/// The kinds of one release of your program. A program with durable kinds uses `durable::release::Release`, which takes
+/// both sorts.
+///
+/// A *place* names a type or a part of one, such as `game/message::add.points`. Each problem begins with its place.
+#[derive(Default)]
+#[must_use]
+pub struct Release {
+    kinds: Vec<&'static str>,
+    /// By place.
+    parts: LiteMap<String, Part>,
+    samples: Given,
+    waivers: Vec<Waiver>,
+    mistakes: Vec<Problem>,
+}
+
+/// One call of [`Release::unused`], [`Release::one_way`] or [`Release::retired`].
+struct Waiver {
+    method: &'static str,
+    faults: &'static [Fault],
+    place: String,
+}
+
+/// A reason not to deploy a release.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Problem {
+    /// See [`Release`].
+    pub place: String,
+    /// The problem, and its remedy.
+    pub text: String,
+}
+
+/// One or more problems. Each is displayed on a line of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problems(Vec<Problem>);
+
+impl Release {
+    /// A release without kinds.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds an ordinary kind: its arguments, messages and replies, and the state of the macro's option `handover`.
+    pub fn child<C: Child>(self) -> Self {
+        let mut moved = MovedPart::default();
+        C::__show_moved(&mut moved);
+        if moved.0.is_none() && has_handover::<C>() {
+            let text = "the kind has its own `prepare_handover`: name the type of its state with `child_with_state`";
+            return self.mistake(C::KIND, text.to_owned());
+        }
+
+        self.ordinary::<C>(moved.0)
+    }
+
+    /// Adds an ordinary kind whose own [`Child::prepare_handover`] returns `State::of` an `S`.
+    pub fn child_with_state<C: Child, S: Serialize + DeserializeOwned>(self) -> Self {
+        self.ordinary::<C>(Some(Part::state::<S>()))
+    }
+
+    fn ordinary<C: Child>(self, state: Option<Part>) -> Self {
+        let parts = [
+            ("args", Part::args::<C>()),
+            ("message", Part::encoded::<C::Message>(C::__MESSAGES, C::ENCODING)),
+            ("reply", Part::encoded::<C::Reply>(&[], C::ENCODING)),
+        ];
+        let parts = parts.into_iter().chain(state.map(|part| ("state", part)));
+        self.with_parts(C::KIND, parts.map(|(name, part)| (format!("{}/{name}", C::KIND), part)))
+    }
+
+    /// Adds the types of a kind, by their places.
+    #[doc(hidden)]
+    pub fn with_parts(mut self, kind: &'static str, parts: impl IntoIterator<Item = (String, Part)>) -> Self {
+        self.kinds.push(kind);
+        for (place, part) in parts {
+            self.parts.insert(place, part);
+        }
+
+        // The kinds of different hubs may share a name, and would then hide each other's types.
+        let has = |name| self.parts.contains_key(&format!("{kind}/{name}"));
+        if has("args") && has("query") {
+            let text =
+                "an ordinary and a durable kind have this name: check them in two releases, each with its own file";
+            return self.mistake(kind, text.to_owned());
+        }
+
+        self
+    }
+
+    /// The type at a place.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn part(&self, place: &str) -> Option<&Part> {
+        self.parts.get(place)
+    }
+
+    /// Adds a problem that keeps the release from being described.
+    #[doc(hidden)]
+    pub fn mistake(mut self, place: &str, text: String) -> Self {
+        self.mistakes.push(Problem::new(place, text));
+        self
+    }
+
+    /// Adds a value of a type that the check cannot describe: an untagged or internally tagged enum, a struct with
+    /// `flatten`, or a type that validates its input. Give one for each variant. Only the samples of such a type are
+    /// compared.
+    pub fn sample<T: Serialize + DeserializeOwned>(mut self, value: &T) -> Self {
+        let rewrite: fn(&serde_json::Value) -> _ = |json| serde_json::to_value(T::deserialize(json)?);
+        let samples = self
+            .samples
+            .entry(type_name::<T>())
+            .or_insert(Samples { values: Vec::new(), rewrite: Some(rewrite) });
+        match serde_json::to_value(value) {
+            Ok(json) => samples.values.push(json),
+            Err(error) => self
+                .mistakes
+                .push(Problem::new(type_name::<T>(), format!("a sample has no JSON form: {error}"))),
+        }
+
+        self
+    }
+
+    /// Confirms that this release knows a new variant, field or activity, but never writes it. The place of a message
+    /// or query includes the reply of the same name. This excuses no change of a type or version.
+    pub fn unused(self, place: &str) -> Self {
+        self.waive("unused", &[Fault::New, Fault::Erased], place)
+    }
+
+    /// Accepts that the last release cannot read a place: its nodes refuse such values during the deployment, and there
+    /// is no rollback. This excuses no field that those nodes would erase.
+    pub fn one_way(self, place: &str) -> Self {
+        self.waive("one_way", &[Fault::New, Fault::Changed], place)
+    }
+
+    /// Confirms that the last release no longer writes a place, and that no such values are stored. For a field,
+    /// it accepts that the stored values are lost.
+    pub fn retired(self, place: &str) -> Self {
+        self.waive("retired", &[Fault::Forward], place)
+    }
+
+    fn waive(mut self, method: &'static str, faults: &'static [Fault], place: &str) -> Self {
+        self.waivers.push(Waiver { method, faults, place: place.to_owned() });
+        self
+    }
+}
+
+impl Waiver {
+    fn excuses(&self, fault: Fault, place: &str) -> bool {
+        let request = self
+            .place
+            .split_once("/message::")
+            .or_else(|| self.place.split_once("/query::"));
+        let is_reply = |(kind, method)| fault == Fault::New && is_within(place, &format!("{kind}/reply::{method}"));
+        self.faults.contains(&fault) && (is_within(place, &self.place) || request.is_some_and(is_reply))
+    }
+}
+
+fn is_within(place: &str, outer: &str) -> bool {
+    let rest = place.strip_prefix(outer);
+    rest.is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['/', '.', ':', '[']))
+}
+
+impl Problem {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(place: &str, text: String) -> Self {
+        Self { place: place.to_owned(), text }
+    }
+}
+
+impl Problems {
+    fn of(problems: Vec<Problem>) -> Result<(), Self> {
+        if problems.is_empty() { Ok(()) } else { Err(Self(problems)) }
+    }
+
+    /// The problems.
+    #[must_use]
+    pub fn list(&self) -> &[Problem] {
+        &self.0
+    }
+}
+
+impl fmt::Display for Problems {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0
+            .iter()
+            .try_for_each(|Problem { place, text }| writeln!(f, "{place}: {text}"))
+    }
+}
+
+impl std::error::Error for Problems {}
+
+impl fmt::Debug for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Release").field("kinds", &self.kinds).finish_non_exhaustive()
+    }
+}
