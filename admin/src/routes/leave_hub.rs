@@ -1,4 +1,4 @@
-//! Leaves one hub without force: carries out the actions of the core's procedure, and words its refusals.
+//! Leaves one hub without force: carries out the core's [`DrainAndLeave`], and words its refusals.
 //!
 //! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use driver::layer::Layer;
 use driver::{Hub, LeaveHubError, Runtime, SteerError};
 use futures_util::future::join;
-use process_hub_core::Stayed;
-use process_hub_core::leave::{Action, Drained, Event, Outcome, Policy, Procedure, Situation};
+use process_hub_core::leave::Situation;
+use process_hub_core::leave::drain::{Action, Census, DrainAndLeave, Drained, Obstacle};
 use process_hub_core::steering::SteerError as Why;
 use process_hub_durable::Stopping;
 use tokio::time::{sleep, timeout};
@@ -33,44 +33,42 @@ pub(crate) async fn leave_when_empty(hub: Hub, limit: Duration) -> Result<u64, A
 
 async fn carry_out(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
     let clock = Layer::of(&hub);
-    let policy = Policy::ThenStay { last_step: LAST_STEP_OF_LEAVE };
-    let (mut procedure, mut action) = Procedure::begin(clock.now(), limit, policy, false);
+    let (mut procedure, mut action) = DrainAndLeave::begin(clock.now(), limit, LAST_STEP_OF_LEAVE);
 
     loop {
-        let event = match action {
-            Action::Look => Event::Looked(look(&hub).await?),
-            Action::Sleep(span) => {
+        action = match action {
+            Action::Look => look(&hub, &mut procedure).await?,
+            Action::LookAfter(span) => {
                 sleep(span).await;
-                Event::Done
+                look(&hub, &mut procedure).await?
             }
-            Action::FinishWork(limit) => Event::WorkEnded { is_all: attempts_end_within(&hub, limit).await },
-            Action::Drain(limit) => Event::Drained(drain(&hub, limit).await?),
-            Action::Undo => {
-                undrain(&hub).await;
-                Event::Done
+            Action::Drain(limit) => procedure.drained(drain(&hub, limit).await?),
+            Action::FinishWork(limit) => procedure.work_ended(attempts_end_within(&hub, limit).await),
+            Action::TryLeave { deadline, undrains } => return Ok(try_leave(&hub, deadline, undrains).await?),
+            Action::Stay { why, undrains } => {
+                if undrains {
+                    undrain(&hub).await;
+                }
+                return Err(refusal(&hub, limit, why));
             }
-            Action::TryLeave { deadline, undrains } => try_leave(&hub, deadline, undrains).await?,
-            Action::End(outcome) => return answer(&hub, limit, outcome),
-            // Only a leave on a signal is announced or forced.
-            Action::Announce | Action::Force { .. } => return Err(closed()),
         };
-        action = procedure.step(clock.now(), event);
     }
 }
 
-async fn look(hub: &Hub) -> Result<Situation, ApiError> {
-    let mut last_copies = Layer::of(hub).node().last_copies().await.map_err(|_| closed())?;
+async fn look(hub: &Hub, procedure: &mut DrainAndLeave) -> Result<Action, ApiError> {
+    let layer = Layer::of(hub);
+    let mut last_copies = layer.node().last_copies().await.map_err(|_| closed())?;
     last_copies.retain(|last| last.hub == *hub.id());
 
     let margin = hub.operator().margin();
     let is_needed = hub.members().len() > 1 && margin.is_some_and(|it| it.spare_without(&hub.member().node) < 0);
-    Ok(Situation {
-        last_copies,
-        needed_by: if is_needed { vec![hub.id().clone()] } else { Vec::new() },
+    let needed_by = if is_needed { vec![hub.id().clone()] } else { Vec::new() };
+    let situation = Situation { last_copies, needed_by, has_begun: false };
+    let census = Census {
         running: hub.children().local().running().len() as u64,
         has_peer: hub.operator().steering().nodes.len() > 1,
-        has_begun: false,
-    })
+    };
+    Ok(procedure.looked(layer.now(), &situation, census))
 }
 
 async fn drain(hub: &Hub, limit: Duration) -> Result<Drained, ApiError> {
@@ -89,42 +87,32 @@ async fn undrain(hub: &Hub) {
     let _ = hub.operator().undrain().await;
 }
 
-async fn attempts_end_within(hub: &Hub, limit: Option<Duration>) -> bool {
+async fn attempts_end_within(hub: &Hub, limit: Duration) -> bool {
     let Some(stopping) = Stopping::begin(hub) else { return true };
-    timeout(limit.unwrap_or(Duration::MAX), stopping.attempts_end()).await.is_ok()
+    timeout(limit, stopping.attempts_end()).await.is_ok()
 }
 
-async fn try_leave(hub: &Hub, deadline: Duration, undrains: bool) -> Result<Event, ApiError> {
+async fn try_leave(hub: &Hub, deadline: Duration, undrains: bool) -> Result<u64, LeaveHubError> {
     // The leave does not wait for the undrain's save, since children would move back meanwhile.
-    let left = if undrains {
+    if undrains {
         join(undrain(hub), hub.try_leave(deadline)).await.1
     } else {
         hub.try_leave(deadline).await
-    };
-
-    match left {
-        Ok(children) => Ok(Event::Left(children)),
-        Err(LeaveHubError::Quorum(needed)) => Ok(Event::Stayed(Stayed::Quorum(vec![*needed]))),
-        Err(LeaveHubError::LastCopies(last)) => Ok(Event::Stayed(Stayed::LastCopies(vec![last]))),
-        Err(error) => Err(error.into()),
     }
 }
 
-fn answer(hub: &Hub, limit: Duration, outcome: Outcome) -> Result<u64, ApiError> {
+fn refusal(hub: &Hub, limit: Duration, why: Obstacle) -> ApiError {
     let name = &hub.member().node;
-    match outcome {
-        Outcome::Left { children, .. } => Ok(children),
-        Outcome::Stayed(why) => Err(LeaveHubError::of_refusal(why).into()),
-        Outcome::Needed => Err(needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id()))),
-        Outcome::NotMoved(unmoved) => {
+    match why {
+        Obstacle::Needed => needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id())),
+        Obstacle::NotMoved(unmoved) => {
             let message =
                 format!("{name} stays in hub `{}`: {unmoved} children or activities remain after {limit:?}", hub.id());
             let hint = "give a longer timeout, such as 60s, and migrate or stop the children that no other node can \
                         take; or end them: leave-hub --force, or ?force=true";
             // Error `not_moved` (409): children remain at the deadline of a leave, so the node stays
-            Err(ApiError::new(StatusCode::CONFLICT, "not_moved", message, hint))
+            ApiError::new(StatusCode::CONFLICT, "not_moved", message, hint)
         }
-        Outcome::Interrupted(_) => Err(closed()),
     }
 }
 

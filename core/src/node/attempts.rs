@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use crate::coordinator::Hub;
 use crate::id::{HubId, NodeId, RequestId};
-use crate::leave::Company;
+use crate::leave::{Company, time_to_wait};
 use crate::node::{MemberState, Node};
 use crate::peers::departure::{NeededForQuorum, Stayed};
 use crate::peers::takeover::{LastCopies, NotTaking, TakeoverAbility};
@@ -25,11 +25,10 @@ pub(super) struct LeaveAttempt {
 
 impl LeaveAttempt {
     pub(super) fn new(id: RequestId, hub: Option<HubId>, now: Time, span: Duration, guards_last_copies: bool) -> Self {
-        // Wait for a turn to leave for only two thirds of `span`. The last third is for the children to move or stop.
         Self {
             id,
             hub,
-            waits_until: now + span / 3 * 2,
+            waits_until: now + time_to_wait(span),
             deadline: now + span,
             guards_last_copies,
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use process_hub_core::Stayed;
 use process_hub_core::driver::{Reply, Request};
+use process_hub_core::leave::time_to_wait;
 use tokio::sync::oneshot;
 
 use crate::error::Closed;
@@ -27,7 +28,7 @@ pub(super) async fn depart(
     let mut busy = Vec::new();
     for hub in &hubs {
         for extension in &hub.shared().extensions {
-            if let Some(task) = extension.clone().before_leave(Layer::of(hub), began + deadline / 3 * 2) {
+            if let Some(task) = extension.clone().before_leave(Layer::of(hub), began + time_to_wait(deadline)) {
                 tasks.push(task);
                 busy.push((extension.clone(), Layer::of(hub)));
             }

@@ -58,10 +58,8 @@ impl Hub {
 }
 
 impl LeaveHubError {
-    /// The error for the core's refusal to leave one hub. Only for `process-hub-admin`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_refusal(why: Stayed) -> Self {
+    /// The error for the core's refusal to leave one hub.
+    fn of_refusal(why: Stayed) -> Self {
         let refusal = match why {
             Stayed::Quorum(mut needed) => needed.pop().map(|it| Self::Quorum(Box::new(it))),
             Stayed::LastCopies(mut last) => last.pop().map(Self::LastCopies),

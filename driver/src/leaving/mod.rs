@@ -1,6 +1,6 @@
 //! Leaving the cluster when the process is asked to stop. Programs get these items from `process_hub::tcp`.
 
-mod procedure;
+mod exit;
 #[cfg(feature = "signals")]
 mod signals;
 
@@ -58,7 +58,7 @@ pub fn leave_on_signal(node: &NodeHandle) -> LeaveOnSignal {
 #[doc(hidden)]
 pub async fn leave_without_signals(node: &NodeHandle, timeout: Duration) -> Result<(), SignalLeaveError> {
     let options = Options { timeout, has_custom_timeout: true, ..Options::new(node) };
-    procedure::run_until_left(options, OneRequest, Box::pin(std::future::pending())).await
+    exit::run_until_left(options, OneRequest, Box::pin(std::future::pending())).await
 }
 
 /// The requests to stop the process. Each future returns the name of its request.
@@ -225,7 +225,7 @@ impl IntoFuture for LeaveOnSignal {
     type IntoFuture = BoxFuture<Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(procedure::run_until_left(self.options, self.signals, self.forced))
+        Box::pin(exit::run_until_left(self.options, self.signals, self.forced))
     }
 }
 

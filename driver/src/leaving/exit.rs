@@ -1,14 +1,14 @@
-//! Carries out the core's procedure for a process that must end. The core decides when the node waits, and when it
-//! leaves by force.
+//! Carries out the core's [`Exit`], the leave of a process that must end. The core decides when the node waits, and
+//! when it leaves by force.
 
 use std::any::Any;
 use std::future::pending;
-use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use process_hub_core::leave::{Action, Event, Outcome, Policy, Procedure, Situation};
-use process_hub_core::{LeaveAccount, Stayed};
+use process_hub_core::Stayed;
+use process_hub_core::leave::exit::{Action, Event, Exit, Terms};
+use process_hub_core::leave::{Situation, time_to_wait};
 
 use super::{Options, SignalLeaveError, StopRequests, names};
 use crate::layer::{Extension, Layer};
@@ -35,42 +35,59 @@ pub(super) async fn run_until_left(
     let node = &options.node;
     log_needed_time(&options);
 
-    let (why, is_forced) = match unless(unless(&mut forced, signals.next()), node.closed()).await {
-        Err(Ok(signal)) => (signal, false),
-        Err(Err(reason)) => (reason, true),
-        Ok(()) => return Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
-    };
+    match unless(unless(&mut forced, signals.next()), node.closed()).await {
+        Err(Ok(signal)) => leave(&options, signal, signals, Some(forced)).await,
+        Err(Err(reason)) => leave(&options, reason, signals, None).await,
+        Ok(()) => Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
+    }
+}
+
+/// Leaves for the reason `why`. `forced` completes when the program forces the leave, and is `None` if it has done so.
+async fn leave(
+    options: &Options,
+    why: &'static str,
+    mut signals: impl StopRequests,
+    mut forced: Option<BoxFuture<&'static str>>,
+) -> Result<(), SignalLeaveError> {
+    let node = &options.node;
     tracing::info!(target: LOG, why, "leaving: children move to other nodes, or end");
 
-    let policy = Policy::ThenForce {
+    let terms = Terms {
+        timeout: options.timeout,
+        timeout_name: options.timeout_name,
         delay: options.delay,
         finishes_work: !options.has_custom_timeout,
-        timeout_name: options.timeout_name,
     };
-    let (mut procedure, mut action) = Procedure::begin(node.clock().now(), options.timeout, policy, is_forced);
-    let mut preparations = Preparations { options: &options, is_announced: false, wind_down_guards: Vec::new() };
+    let (mut exit, mut action) = Exit::begin(node.clock().now(), terms, forced.is_none());
+    let mut preparations = Preparations { options, is_announced: false, wind_down_guards: Vec::new() };
 
     loop {
-        // `forced` may have completed already.
-        if !procedure.may_be_forced() {
-            forced = Box::pin(pending());
+        // `forced` may have completed, and must not be polled again.
+        if !exit.may_be_forced() {
+            forced = None;
         }
 
-        // `urgent` ignores SIGHUP, which may follow the first signal automatically and so must not force the node to
-        // leave.
-        let event = match unless(preparations.carry_out(action), unless(&mut forced, signals.urgent())).await {
-            Err(Ok(ControlFlow::Continue(event))) => event,
-            Err(Ok(ControlFlow::Break(outcome))) => return end(node, outcome).await,
-            // An attempt goes on when a signal interrupts the wait for it, and may have ended the node meanwhile.
-            Err(Err(_)) if let Some(account) = node.leave_account() => Event::Left(account.children()),
-            Err(Err(closed)) => {
-                tracing::warn!(target: LOG, error = closed.to_string(), "left without finishing the handover");
-                return Ok(());
-            }
-            Ok(Ok(signal)) => Event::Signal(signal),
-            Ok(Err(reason)) => Event::Forced(reason),
+        let event = match unless(preparations.carry_out(action), interruption(&mut signals, &mut forced)).await {
+            Ok(interruption) => interruption,
+            Err(Some(answer)) => answer,
+            Err(None) => return conclude(node, exit.ended_quorums()),
         };
-        action = procedure.step(node.clock().now(), event);
+        action = exit.step(node.clock().now(), event);
+    }
+}
+
+/// Waits for a further signal, or for the program to force the leave.
+async fn interruption(signals: &mut impl StopRequests, forced: &mut Option<BoxFuture<&'static str>>) -> Event {
+    let reason = async {
+        match forced {
+            Some(reason) => reason.await,
+            None => pending().await,
+        }
+    };
+
+    match unless(reason, signals.urgent()).await {
+        Ok(signal) => Event::Signal(signal),
+        Err(reason) => Event::Forced(reason),
     }
 }
 
@@ -82,8 +99,7 @@ fn log_needed_time(options: &Options) {
             let name = options.timeout_name;
             tracing::warn!(target: LOG, activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
         } else if !options.has_custom_timeout {
-            // Attempts get two thirds of a deadline.
-            let grace = needed / 3 * 2 + options.timeout + options.delay;
+            let grace = time_to_wait(needed) + options.timeout + options.delay;
             tracing::info!(
                 target: LOG,
                 activity,
@@ -103,39 +119,50 @@ fn ask_extensions<T>(node: &NodeHandle, ask: impl Fn(&dyn Extension, &Hub) -> Op
 }
 
 impl Preparations<'_> {
-    async fn carry_out(&mut self, action: Action) -> Result<ControlFlow<Outcome, Event>, Closed> {
+    /// Returns the answer to `action`, or `None` once the node has ended. An attempt goes on when a signal interrupts
+    /// the wait for it, so any action may find that the node has left.
+    async fn carry_out(&mut self, action: Action) -> Option<Event> {
         let node = &self.options.node;
-        let event = match action {
-            Action::Look => Event::Looked(look(node).await?),
+        match action {
+            Action::Look => look(node).await.ok().map(Event::Looked),
             Action::Sleep(span) => {
                 node.clock().sleep(span).await;
-                Event::Done
+                Some(Event::Done)
             }
-            Action::Announce => Event::Announced { is_polled: self.announce() },
-            Action::FinishWork(_) => {
+            Action::Announce => Some(Event::Announced { is_polled: self.announce() }),
+            Action::FinishWork => {
                 self.finish_attempts().await;
-                Event::WorkEnded { is_all: true }
+                Some(Event::Done)
             }
             Action::Undo => {
                 self.undo();
-                Event::Done
+                Some(Event::Done)
             }
-            Action::TryLeave { deadline, .. } => try_leave(node, deadline).await?,
+            Action::TryLeave(deadline) => try_leave(node, deadline).await.map(Event::Stayed),
             Action::Force { deadline, hurries } => {
-                if hurries {
-                    for hub in &node.hubs() {
-                        Layer::of(hub).hurry_leave();
-                    }
-                }
-                self.announce();
-                Event::Left(node.leave(deadline).await?)
+                self.force(deadline, hurries).await;
+                None
             }
-            Action::End(outcome) => return Ok(ControlFlow::Break(outcome)),
-            // Only an operator's leave drains.
-            Action::Drain(_) => return Err(Closed),
-        };
+            Action::Interrupt(why) => {
+                tracing::warn!(target: LOG, why, "leaving at once");
+                // The children get no `stop`, but a shutdown still saves the most recent starts and stops.
+                node.shutdown().await;
+                None
+            }
+        }
+    }
 
-        Ok(ControlFlow::Continue(event))
+    async fn force(&mut self, deadline: Duration, hurries: bool) {
+        let node = &self.options.node;
+        if hurries {
+            for hub in &node.hubs() {
+                Layer::of(hub).hurry_leave();
+            }
+        }
+
+        self.announce();
+        // The node's account has the result.
+        let _ = node.leave(deadline).await;
     }
 
     /// Reports the node as leaving. Returns whether a load balancer polls its readiness.
@@ -174,18 +201,16 @@ async fn look(node: &NodeHandle) -> Result<Situation, Closed> {
         last_copies,
         needed_by: needed.map(|hub| hub.id().clone()).collect(),
         has_begun: hubs.iter().all(|hub| Layer::of(hub).has_begun_to_leave()),
-        ..Situation::default()
     })
 }
 
-async fn try_leave(node: &NodeHandle, deadline: Duration) -> Result<Event, Closed> {
+/// Returns the node's refusal, or `None` if the node has left or ended.
+async fn try_leave(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
     match node.try_leave(deadline).await {
-        Ok(children) => Ok(Event::Left(children)),
-        Err(LeaveError::Quorum(needed)) => Ok(Event::Stayed(Stayed::Quorum(needed))),
-        Err(LeaveError::LastCopies(last)) => Ok(Event::Stayed(Stayed::LastCopies(last))),
-        Err(LeaveError::Closed(closed)) => Err(closed),
-        // As for a forced leave: the attempt goes on without the callback that awaits it.
-        Err(LeaveError::SelfWait(_)) => Err(Closed),
+        Err(LeaveError::Quorum(needed)) => Some(Stayed::Quorum(needed)),
+        Err(LeaveError::LastCopies(last)) => Some(Stayed::LastCopies(last)),
+        // After a self-wait, the attempt goes on without the callback that awaits it.
+        Ok(_) | Err(LeaveError::Closed(_) | LeaveError::SelfWait(_)) => None,
     }
 }
 
@@ -195,27 +220,18 @@ fn is_needed_for_quorum(hub: &Hub) -> bool {
     hub.readiness() == Err(NotReady::NeededForQuorum) || (!hub.is_locked() && hub.operator().margin().is_some_and(ends))
 }
 
-async fn end(node: &NodeHandle, outcome: Outcome) -> Result<(), SignalLeaveError> {
-    match outcome {
-        Outcome::Left { ended_quorums, .. } => conclude(node.leave_account().unwrap_or_default(), ended_quorums),
-        Outcome::Interrupted(why) => {
-            tracing::warn!(target: LOG, why, "leaving at once");
-            // The children get no `stop`, but a shutdown still saves the most recent starts and stops.
-            node.shutdown().await;
-            Ok(())
-        }
-        // Only an operator's leave gives up.
-        Outcome::Stayed(_) | Outcome::Needed | Outcome::NotMoved(_) => Err(SignalLeaveError::Closed),
-    }
-}
-
 /// Logs how the leave has ended, and converts that to the result from which a program takes its exit status.
-fn conclude(account: LeaveAccount, ended_quorums: Vec<HubId>) -> Result<(), SignalLeaveError> {
+fn conclude(node: &NodeHandle, ended_quorums: &[HubId]) -> Result<(), SignalLeaveError> {
+    let Some(account) = node.leave_account() else {
+        tracing::warn!(target: LOG, "left without finishing the handover");
+        return Ok(());
+    };
+
     if !ended_quorums.is_empty() {
-        let hubs = names(&ended_quorums);
+        let hubs = names(ended_quorums);
         let children = account.children();
         tracing::error!(target: LOG, hubs, children, "left, and ended a quorum: the other nodes stop their children too");
-        return Err(SignalLeaveError::QuorumEnded(ended_quorums));
+        return Err(SignalLeaveError::QuorumEnded(ended_quorums.to_vec()));
     }
     if !account.is_failure() {
         tracing::info!(target: LOG, "left");
