@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::id::{Addr, ChildId, NodeId};
+use process_hub_core::leave::Situation;
 use process_hub_core::spec::Labels;
 use process_hub_core::steering::Steer;
 use process_hub_core::{NotReady, Time};
@@ -231,6 +232,12 @@ impl Layer {
         let command = Command::CannotRun { hub: self.0.id().clone(), id: id.clone(), reason: reason.into() };
         // A node that has ended runs nothing.
         let _ = self.0.commands().send(command).await;
+    }
+
+    /// Whether the quorum and the children could do without this node in the hub.
+    #[doc(hidden)]
+    pub async fn leave_situation(&self) -> Result<Situation, crate::Closed> {
+        crate::shared::leave_situation(self.0.commands(), Some(self.0.id().clone())).await
     }
 
     /// Lets the losses from now on count for this node's next leave from the hub, or takes that back.

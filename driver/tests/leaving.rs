@@ -7,9 +7,10 @@ use driver::core::NotTaking;
 use driver::core::config::{HubConfig, Migration};
 use driver::core::steering::Obstacle;
 use driver::core::strategy::Migrate;
+use driver::layer::Layer;
 use driver::{ChildSpec, Hub, LeaveError, LeaveHubError, NodeHandle, SpecExt};
 
-use crate::support::{Counter, Network, cluster, config, hub_with, id, log, node, until};
+use crate::support::{Counter, Network, cluster, cluster_with, config, hub_with, id, log, node, until};
 
 const SOON: Duration = Duration::from_secs(10);
 
@@ -192,4 +193,31 @@ async fn the_last_node_warns_however_it_ends() {
         let warns = |line: &String| line.starts_with("WARN") && line.contains("children=7");
         assert!(matches!(&lines[..], [line] if warns(line)), "{how}: {lines:?}");
     }
+}
+
+async fn is_needed(hub: &Hub) -> bool {
+    !Layer::of(hub).leave_situation().await.unwrap().needed_by.is_empty()
+}
+
+/// The margin alone would call the node needed in the last two situations, and would then blame or refuse its leave.
+#[tokio::test(start_paused = true)]
+async fn the_quorum_needs_a_node_only_if_its_leave_would_end_the_quorum() {
+    let majority = || HubConfig { partition: "majority:3".parse().unwrap(), ..config() };
+    let lacks_margin = |hub: &Hub| hub.operator().margin().unwrap().spare_without(&hub.member().node) < 0;
+
+    let nodes = cluster_with(&Network::default(), 3, majority()).await;
+    let hub = &nodes[0].1;
+    until("the hub serves", || !hub.is_locked()).await;
+    assert!(!is_needed(hub).await);
+
+    assert_eq!(nodes[2].0.try_leave(SOON).await, Ok(0));
+    until("two nodes remain", || hub.members().len() == 2).await;
+    assert!(is_needed(hub).await && lacks_margin(hub));
+
+    nodes[1].0.shutdown().await;
+    until("the quorum is lost already", || hub.is_locked()).await;
+    assert!(!is_needed(hub).await && lacks_margin(hub));
+
+    let never_formed = cluster_with(&Network::default(), 1, majority()).await;
+    assert!(!is_needed(&never_formed[0].1).await && lacks_margin(&never_formed[0].1));
 }

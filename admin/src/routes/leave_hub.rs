@@ -8,7 +8,6 @@ use axum::http::StatusCode;
 use driver::layer::Layer;
 use driver::{Hub, LeaveHubError, Runtime, SteerError};
 use futures_util::future::join;
-use process_hub_core::leave::Situation;
 use process_hub_core::leave::drain::{Action, Census, DrainAndLeave, Drained, Obstacle};
 use process_hub_core::steering::SteerError as Why;
 use process_hub_durable::Stopping;
@@ -57,13 +56,7 @@ async fn carry_out(hub: Hub, limit: Duration) -> Result<u64, ApiError> {
 
 async fn look(hub: &Hub, procedure: &mut DrainAndLeave) -> Result<Action, ApiError> {
     let layer = Layer::of(hub);
-    let mut last_copies = layer.node().last_copies().await.map_err(|_| closed())?;
-    last_copies.retain(|last| last.hub == *hub.id());
-
-    let margin = hub.operator().margin();
-    let is_needed = hub.members().len() > 1 && margin.is_some_and(|it| it.spare_without(&hub.member().node) < 0);
-    let needed_by = if is_needed { vec![hub.id().clone()] } else { Vec::new() };
-    let situation = Situation { last_copies, needed_by, has_begun: false };
+    let situation = layer.leave_situation().await.map_err(|_| closed())?;
     let census = Census {
         running: hub.children().local().running().len() as u64,
         has_peer: hub.operator().steering().nodes.len() > 1,

@@ -5,9 +5,10 @@ use core::time::Duration;
 
 use crate::coordinator::Hub;
 use crate::id::{HubId, NodeId, RequestId};
-use crate::leave::{Company, time_to_wait};
+use crate::leave::{Company, Situation, time_to_wait};
 use crate::node::{MemberState, Node};
 use crate::peers::departure::{NeededForQuorum, Stayed};
+use crate::peers::readiness::NotReady;
 use crate::peers::takeover::{LastCopies, NotTaking, TakeoverAbility};
 use crate::time::Time;
 
@@ -75,6 +76,18 @@ pub(super) fn ticket_changes(node: &Node, attempts: &[LeaveAttempt]) -> Vec<(Hub
 }
 
 impl Node {
+    /// How far the node could leave `hub` now, or all its hubs. An attempt to leave asks the same questions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leave_situation(&self, hub: Option<&HubId>) -> Situation {
+        let hubs = || self.hubs().filter(|it| hub.is_none_or(|id| *id == it.config().id));
+        Situation {
+            last_copies: hubs().filter_map(|hub| self.last_copies(&hub.config().id)).collect(),
+            needed_by: hubs().filter_map(Hub::needed_for_quorum).map(|needed| needed.hub).collect(),
+            has_begun: hubs().all(|hub| hub.readiness() == Err(NotReady::Leaving)),
+        }
+    }
+
     /// The nodes that are up and stay, but would take none of this node's children in `hub`, with the reasons. Empty if
     /// any node would take some, or if no other node stays.
     #[must_use]

@@ -502,7 +502,7 @@ impl Driver {
             Command::Monitor { hub, id, pid, answer } => drop(answer.send(self.monitor(now, hub, id, pid))),
             Command::Watch { hub, id, from, answer } => drop(answer.send(self.watch(now, hub, id, from))),
             Command::CheckWait { waiter, awaited, answer } => _ = answer.send(self.check_wait(waiter, &awaited)),
-            Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
+            Command::LeaveSituation { hub, answer } => drop(answer.send(self.node.leave_situation(hub.as_ref()))),
             Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
             Command::Instance { hub, sequence, answer } => _ = answer.send(self.children.checkup(now, &hub, sequence)),
             Command::Save { hub, answer } => self.save(now, hub, answer),

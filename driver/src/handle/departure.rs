@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::error::Closed;
 use crate::layer::Layer;
-use crate::shared::{Hub, NodeShared, ask, await_answer, last_copies};
+use crate::shared::{Hub, NodeShared, ask, await_answer, leave_situation};
 
 /// Gives the extensions of `hubs` up to two thirds of `deadline`, and then sends the request to leave with the time
 /// that remains. A leave that guards last copies and would lose some is refused before the extensions begin.
@@ -45,7 +45,8 @@ pub(super) async fn depart(
     node.runtime.spawn(Box::pin(async move {
         let guards_last_copies = matches!(request(deadline), Request::TryLeave { guards_last_copies: true, .. });
         if guards_last_copies {
-            let Ok(mut last) = last_copies(&shared.commands).await else { return };
+            let Ok(situation) = leave_situation(&shared.commands, None).await else { return };
+            let mut last = situation.last_copies;
             last.retain(|last| hubs.iter().any(|hub| *hub.id() == last.hub));
             if !last.is_empty() {
                 let _ = answer.send(Reply::Stayed(Stayed::LastCopies(last)));

@@ -7,13 +7,14 @@ use std::time::Duration;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Addr, HubId, Member};
+use process_hub_core::leave::Situation;
 use process_hub_core::{LastCopies, LeaveAccount, MemberInfo, Stayed};
 
 use crate::checkup::Checkup;
 use crate::error::{Closed, LeaveError, NodeFailure};
 use crate::handle::departure::depart;
 use crate::handle::{HubBuilder, WatchMembers};
-use crate::shared::{Awaited, Command, Hub, NodeShared, last_copies};
+use crate::shared::{Awaited, Command, Hub, NodeShared, leave_situation};
 use crate::stats::StatsSnapshot;
 
 /// One node of a cluster. Cheap to clone; the node runs until it leaves or is shut down, even if all handles are
@@ -145,7 +146,11 @@ impl NodeHandle {
     /// # Errors
     /// When the node was shut down.
     pub async fn last_copies(&self) -> Result<Vec<LastCopies>, Closed> {
-        last_copies(&self.0.commands).await
+        Ok(self.leave_situation().await?.last_copies)
+    }
+
+    pub(crate) async fn leave_situation(&self) -> Result<Situation, Closed> {
+        leave_situation(&self.0.commands, None).await
     }
 
     /// Like [`NodeHandle::leave`], but the node keeps running rather than end a quorum or lose children.

@@ -8,13 +8,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use process_hub_core::Stayed;
 use process_hub_core::leave::exit::{Action, Event, Exit, Terms};
-use process_hub_core::leave::{Situation, time_to_wait};
+use process_hub_core::leave::time_to_wait;
 
 use super::{Options, SignalLeaveError, StopRequests, names};
 use crate::layer::{Extension, Layer};
 use crate::runtime::BoxFuture;
 use crate::wait::unless;
-use crate::{Closed, Hub, HubId, LeaveError, NodeHandle, NotReady};
+use crate::{Hub, HubId, LeaveError, NodeHandle};
 
 const LOG: &str = "process_hub_admin::leaving::procedure";
 
@@ -124,7 +124,7 @@ impl Preparations<'_> {
     async fn carry_out(&mut self, action: Action) -> Option<Event> {
         let node = &self.options.node;
         match action {
-            Action::Look => look(node).await.ok().map(Event::Looked),
+            Action::Look => node.leave_situation().await.ok().map(Event::Looked),
             Action::Sleep(span) => {
                 node.clock().sleep(span).await;
                 Some(Event::Done)
@@ -192,18 +192,6 @@ impl Preparations<'_> {
     }
 }
 
-async fn look(node: &NodeHandle) -> Result<Situation, Closed> {
-    let last_copies = node.last_copies().await?;
-    let hubs = node.hubs();
-    let needed = hubs.iter().filter(|hub| is_needed_for_quorum(hub));
-
-    Ok(Situation {
-        last_copies,
-        needed_by: needed.map(|hub| hub.id().clone()).collect(),
-        has_begun: hubs.iter().all(|hub| Layer::of(hub).has_begun_to_leave()),
-    })
-}
-
 /// Returns the node's refusal, or `None` if the node has left or ended.
 async fn try_leave(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
     match node.try_leave(deadline).await {
@@ -212,12 +200,6 @@ async fn try_leave(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
         // After a self-wait, the attempt goes on without the callback that awaits it.
         Ok(_) | Err(LeaveError::Closed(_) | LeaveError::SelfWait(_)) => None,
     }
-}
-
-/// Whether the hub would lose its quorum if this node left now.
-fn is_needed_for_quorum(hub: &Hub) -> bool {
-    let ends = |margin: crate::Margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0;
-    hub.readiness() == Err(NotReady::NeededForQuorum) || (!hub.is_locked() && hub.operator().margin().is_some_and(ends))
 }
 
 /// Logs how the leave has ended, and converts that to the result from which a program takes its exit status.

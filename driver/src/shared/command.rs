@@ -1,9 +1,10 @@
 //! Commands from handles to the driver, and helpers that send them and await the answer.
 
+use process_hub_core::Time;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId, Pid};
+use process_hub_core::leave::Situation;
 use process_hub_core::monitor::{MonitorError, WatchFrom};
-use process_hub_core::{LastCopies, Time};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::direct::Ticket;
@@ -42,8 +43,8 @@ pub(crate) enum Command {
     /// Report the metrics now.
     #[cfg(feature = "metrics")]
     Measure { answer: oneshot::Sender<()> },
-    /// List the children that would be lost if this node left.
-    LastCopies { answer: oneshot::Sender<Vec<LastCopies>> },
+    /// Report whether the node could leave this hub, or all hubs.
+    LeaveSituation { hub: Option<HubId>, answer: oneshot::Sender<Situation> },
     /// Report the condition of the node.
     Checkup { answer: oneshot::Sender<crate::Checkup> },
     /// Report the condition of an instance.
@@ -85,11 +86,14 @@ pub(crate) async fn await_answer<T>(
     }
 }
 
-/// The children that would be lost for good if this node left, although other nodes stay.
-pub(crate) async fn last_copies(commands: &mpsc::Sender<Command>) -> Result<Vec<LastCopies>, Closed> {
-    let (answer, last) = oneshot::channel();
-    commands.send(Command::LastCopies { answer }).await.map_err(|_| Closed)?;
-    await_answer(commands, last).await
+/// Asks the core whether the node could leave `hub`, or all hubs.
+pub(crate) async fn leave_situation(commands: &mpsc::Sender<Command>, hub: Option<HubId>) -> Result<Situation, Closed> {
+    let (answer, situation) = oneshot::channel();
+    commands
+        .send(Command::LeaveSituation { hub, answer })
+        .await
+        .map_err(|_| Closed)?;
+    await_answer(commands, situation).await
 }
 
 /// Sends a request, and returns the receiver for its reply.

@@ -176,10 +176,9 @@ async fn attempts_end(node: &DurableLayer, until: Time) -> bool {
     }
 }
 
-fn is_needed_for_quorum(node: &DurableLayer) -> bool {
-    let hub = node.layer.hub();
-    let margin = hub.operator().margin().filter(|_| !hub.is_locked());
-    margin.is_some_and(|margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0)
+async fn is_needed_for_quorum(node: &DurableLayer) -> bool {
+    let situation = node.layer.leave_situation().await;
+    situation.is_ok_and(|situation| !situation.needed_by.is_empty())
 }
 
 fn begin_leave(node: &DurableLayer) {
@@ -215,7 +214,7 @@ pub(super) async fn finish_attempts(node: DurableLayer, until: Time) {
     }
 
     // The leave may yet be refused. Otherwise the attempts end with the node, as in a crash.
-    if !is_hurried() && is_needed_for_quorum(&node) {
+    if !is_hurried() && is_needed_for_quorum(&node).await {
         let attempts = node.state.host.running_attempts();
         tracing::warn!(target: LOG, %hub, attempts, "a quorum needs this node, so its activities go on; a leave drops them");
         return;

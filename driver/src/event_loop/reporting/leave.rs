@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::{Hub, LastCopies, LeaveAccount, Time};
+use process_hub_core::{Hub, LeaveAccount, Time};
 use tokio::sync::oneshot;
 
 use crate::event_loop::{Caller, Driver};
@@ -36,14 +36,6 @@ impl Driver {
         }
 
         self.request(now, request, Caller::Handle(answer));
-    }
-
-    /// The children that would end if this node left.
-    pub(crate) fn last_copies(&self) -> Vec<LastCopies> {
-        self.node
-            .hubs()
-            .filter_map(|hub| self.node.last_copies(&hub.config().id))
-            .collect()
     }
 
     /// Reports the account of a node that has left, whose own findings have ended with it.
