@@ -104,7 +104,6 @@ mod gateway {
         let mut callers = BTreeMap::new();
         let mut datagram = [0; 64];
         let mut is_closing = false;
-        let mut is_leaving = false;
         while !node.has_left() {
             let mut datagrams = 0;
             while !is_closing
@@ -119,8 +118,6 @@ mod gateway {
 
             for effect in node.pump(now(), &mut tls, &mut Counters)? {
                 let Effect::Reply { id, reply } = effect else { continue };
-                is_leaving &= !matches!(reply, Reply::Stayed(_));
-
                 let Some(caller) = callers.remove(&id) else { continue };
                 let answer = match reply {
                     Reply::Call(Ok(count)) => count,
@@ -130,9 +127,8 @@ mod gateway {
             }
 
             // The leave would fail the calls that are still open.
-            if is_closing && !is_leaving && callers.is_empty() {
-                node.leave(TIMEOUT);
-                is_leaving = true;
+            if is_closing && callers.is_empty() {
+                node.terminate(TIMEOUT);
             }
 
             // Ask last, because each request makes the next pump due at once. Unread datagrams bring no new event.

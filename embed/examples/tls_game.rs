@@ -103,7 +103,7 @@ fn main() -> Result<(), BoxError> {
         }
 
         if !is_waiting && should_leave {
-            node.leave(TIMEOUT);
+            node.terminate(TIMEOUT);
             is_waiting = true;
         } else if !is_waiting && node.readiness().is_ok() {
             counter = (counter + 1) % COUNTERS;

@@ -20,6 +20,7 @@ use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
 use crate::overload::refusal;
 use crate::resend::Resends;
 use crate::slice::{Slice, Turn};
+use crate::termination::Termination;
 use crate::{Children, Disk, EmbedError, Files, Instance, Instances, Setup, SocketEvent, Sockets};
 
 /// The most ticks in each half of a pump. The node asks for one tick after another while it works off a backlog.
@@ -47,6 +48,7 @@ pub struct Embedded<C> {
     /// The user's open calls. The core limits their number.
     calls: BTreeMap<RequestId, ChildId>,
     resends: Resends,
+    termination: Option<Termination>,
     pumped_at: Option<Time>,
     sockets_due_at: Option<Time>,
     left_at: Option<Time>,
@@ -103,6 +105,7 @@ impl<C> Embedded<C> {
             requests: 0,
             calls: BTreeMap::new(),
             resends: Resends::new(setup.hub.id.clone()),
+            termination: None,
             pumped_at: None,
             sockets_due_at: None,
             left_at: None,
@@ -139,6 +142,9 @@ impl<C> Embedded<C> {
         self.slice.begin(now.since(self.now()));
         self.pumped_at = Some(now);
         children.set_time(now);
+        if let Some(termination) = &mut self.termination {
+            self.inputs.extend(termination.next_input(now, &self.node));
+        }
 
         let Self { node, links, first_inputs, .. } = self;
         sockets.accept(&mut || links.accepted(now, node));
@@ -235,6 +241,9 @@ impl<C> Embedded<C> {
                 if let Some(Effect::Reply { reply: Reply::Left(_), .. }) = effect {
                     left_at.get_or_insert(now);
                 }
+                if let Some(termination) = &mut self.termination {
+                    effect = effect.and_then(|effect| termination.apply(now, effect));
+                }
                 if !resends.is_empty() {
                     effect = effect.and_then(|effect| resends.apply(now, effect, left_at.is_some()));
                 }
@@ -290,6 +299,7 @@ impl<C> Embedded<C> {
         [
             children,
             self.resends.next_timeout(),
+            self.termination.as_ref().and_then(Termination::next_timeout),
             self.node.next_timeout(),
             self.links.next_timeout(),
             self.sockets_due_at,
@@ -385,9 +395,23 @@ impl<C> Embedded<C> {
         self.request(Request::Watch { hub: self.hub.clone(), id: child, from: WatchFrom::Now })
     }
 
-    /// Hands this node's children over to the others, and leaves the cluster. Keep pumping until
-    /// [`has_left`](Self::has_left). The answer is [`Reply::Left`], or [`Reply::Stayed`] if the quorum or the children
-    /// cannot do without this node.
+    /// Hands this node's children over to the others and leaves the cluster, for a process that must end. Call this on
+    /// SIGTERM, and keep pumping until [`has_left`](Self::has_left). The answer is [`Reply::Left`].
+    ///
+    /// While the quorum or the children cannot do without this node, it keeps serving, for up to two thirds of `timeout`.
+    /// Then it leaves anyway. A further call changes nothing, and returns the same id.
+    pub fn terminate(&mut self, timeout: Duration) -> RequestId {
+        if let Some(termination) = &self.termination {
+            return termination.id();
+        }
+
+        let id = self.next_id();
+        self.termination = Some(Termination::new(id, timeout));
+        id
+    }
+
+    /// Like [`terminate`](Self::terminate), but makes one attempt and never forces the leave. The answer is
+    /// [`Reply::Left`], or [`Reply::Stayed`] if the quorum or the children cannot do without this node.
     pub fn leave(&mut self, deadline: Duration) -> RequestId {
         self.request(Request::TryLeave { hub: None, deadline, guards_last_copies: true })
     }

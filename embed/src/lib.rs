@@ -113,6 +113,7 @@ mod resend;
 mod setup;
 mod slice;
 mod sockets;
+mod termination;
 mod watches;
 
 pub use children::{Children, Instance, NoChildren};

@@ -118,7 +118,7 @@ impl<L: Loop> Process<L> {
                 "ignores its sockets for over 100 ms: shorten the frame, or wait for the sockets",
             )),
             Next::Exit if !may_exit => {
-                Some((Rule::ExitedEarly, "exits too early: call `leave`, and pump until `has_left`"))
+                Some((Rule::ExitedEarly, "exits too early: call `terminate`, and pump until `has_left`"))
             }
             _ => None,
         }

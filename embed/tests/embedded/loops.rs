@@ -22,6 +22,8 @@ const IDLE_TIME: Duration = Duration::from_millis(20);
 enum Variant {
     Correct,
     Frames,
+    /// The loop calls `terminate` in each turn, instead of repeating a refused `leave`.
+    Terminates,
     /// Meters are often busy, have small mailboxes, and also get casts.
     Casts,
     /// Meters become idle so soon that messages race with their removal.
@@ -158,7 +160,9 @@ impl Loop for Gateway {
         if self.node.has_left() || self.should_leave && variant == Variant::ExitsAtOnce {
             return Ok(Next::Exit);
         }
-        if self.open.is_empty() && std::mem::take(&mut self.should_leave) {
+        if self.open.is_empty() && self.should_leave && variant == Variant::Terminates {
+            self.node.terminate(TIMEOUT * 2);
+        } else if self.open.is_empty() && std::mem::take(&mut self.should_leave) {
             self.node.leave(if variant == Variant::LeavesInHaste {
                 Duration::from_millis(2)
             } else {
@@ -237,6 +241,11 @@ fn correct_loops_pass() {
     let summary = simulate(Conformance::new().seeds(0..size(4, 200)), Variant::Correct, 1_024).unwrap();
     assert_eq!(summary.warnings(), [""; 0]);
     simulate(Conformance::new().nodes(5).seeds(0..size(2, 40)), Variant::Frames, 1_024).unwrap();
+}
+
+#[test]
+fn a_loop_that_runs_the_shipped_procedure_passes() {
+    simulate(Conformance::new().seeds(0..size(4, 200)), Variant::Terminates, 1_024).unwrap();
 }
 
 #[test]

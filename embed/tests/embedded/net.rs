@@ -9,6 +9,7 @@ use process_hub_core::id::Addr;
 use process_hub_core::links::LinkId;
 use process_hub_core::request::Target;
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::steering::Steer;
 use process_hub_embed::{Children, Embedded, Setup, SocketEvent, Sockets};
 
 use crate::node::Counters;
@@ -206,4 +207,40 @@ fn casts_in_mailboxes_at_the_deadline_of_a_leave_are_counted() {
     let account = cluster.nodes[0].node().leave_account().unwrap();
     assert!(children > 0 && cluster.nodes[0].has_left());
     assert_eq!([account.children(), account.states(), account.casts()], [children, children, children * 2]);
+}
+
+/// A cluster with twelve children, of which only the first node takes any.
+fn without_takers() -> Cluster {
+    let mut cluster = Cluster::new(&NODES, |setup| setup.node.weight = u32::from(setup.node.name.as_str() == "n1"));
+    cluster.run(Duration::from_secs(12));
+
+    let spec = |number| ChildSpec::new(format!("c{number}").parse().unwrap(), "counter".parse().unwrap(), []);
+    cluster.nodes[0].start((0..12).map(spec));
+    cluster.run(Duration::from_secs(1));
+    cluster.replies.clear();
+    cluster
+}
+
+#[test]
+fn a_terminated_node_serves_for_two_thirds_of_its_timeout_and_then_leaves_anyway() {
+    let mut cluster = without_takers();
+    let id = cluster.nodes[0].terminate(Duration::from_secs(30));
+    cluster.run(Duration::from_secs(19));
+    assert_eq!(cluster.nodes[0].terminate(Duration::ZERO), id);
+    assert_eq!((cluster.nodes[0].serving().count(), &cluster.replies[..]), (12, &[][..]));
+
+    cluster.run(Duration::from_secs(3));
+    assert!(cluster.nodes[0].has_left());
+    assert_eq!(cluster.replies, [Reply::Left(12)]);
+}
+
+#[test]
+fn a_terminated_node_leaves_as_soon_as_a_node_takes_its_children() {
+    let mut cluster = without_takers();
+    cluster.nodes[0].terminate(Duration::from_secs(30));
+    cluster.run(Duration::from_secs(5));
+
+    cluster.nodes[1].request(Request::Steer { hub: "hub".parse().unwrap(), act: Steer::Weight(1) });
+    cluster.run(Duration::from_secs(5));
+    assert_eq!((cluster.nodes[1].serving().count(), cluster.replies.last()), (12, Some(&Reply::Left(0))));
 }
