@@ -44,8 +44,17 @@ async fn a_service_goes_on_after_a_signal_only_for_its_grace() {
     assert_eq!(after_a_signal(HOUR, finish).await.as_deref(), Some("finished"));
 
     let second_signal = async |_| {
-        terminate().await;
-        pending().await
+        // Signals within a second count as one.
+        loop {
+            sleep(MOMENT).await;
+            terminate().await;
+        }
     };
     assert_eq!(after_a_signal(HOUR, second_signal).await, None);
+
+    let await_stop_signal = async |node: NodeHandle| {
+        node.stop_signal().await;
+        if node.is_stopping() { "was asked to stop" } else { "was not asked" }
+    };
+    assert_eq!(after_a_signal(HOUR, await_stop_signal).await.as_deref(), Some("was asked to stop"));
 }

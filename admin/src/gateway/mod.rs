@@ -129,7 +129,7 @@ impl Gateway {
     }
 
     /// Makes the `/v1/ready` of [`Gateway::serve`] fail before the node leaves. Pass [`Admin::probes`](crate::Admin::probes),
-    /// or the probes that you give to `leave_on_signal`.
+    /// or the probes that you give to `leave_on_signal`. Under `NodeBuilder::run`, the probe fails without this.
     pub fn probes(self, probes: Arc<Probes>) -> Self {
         Self { probes, ..self }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use driver::Hub;
+use driver::layer::Layer;
 use process_hub_durable::DurableHub;
 
 use crate::durable::answers::ok;
@@ -17,7 +18,7 @@ pub(super) fn router(hub: Hub, probes: Arc<Probes>) -> Router {
     let unserved =
         |error| ApiError::unavailable(unserved_code(&error), "durable children are not served", "ask another gateway");
     let ready = move || async move {
-        if probes.record_and_check_leaving() || !hub.is_alive() {
+        if probes.record_and_check_leaving(&Layer::of(&hub).node()) || !hub.is_alive() {
             return Err(leaving());
         }
         hub.durables().readiness().map(ok).map_err(unserved)

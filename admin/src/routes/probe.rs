@@ -27,7 +27,8 @@ use crate::server::probe_requests::{DURABLE, HEALTH, READY, Unauthenticated};
 /// If `/v1/ready` was not requested for this long, the node assumes that no load balancer depends on it.
 const RECENT_PROBE_WINDOW: Duration = Duration::from_secs(60);
 
-/// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves.
+/// Makes `/v1/ready` fail, so that load balancers stop using a node before it leaves. Only `leave_on_signal` needs
+/// this: under `NodeBuilder::run`, the probes fail by themselves.
 #[derive(Debug, Default)]
 pub struct Probes {
     is_leaving: AtomicBool,
@@ -48,15 +49,15 @@ impl Probes {
         self.is_leaving.store(false, Ordering::Release);
     }
 
-    /// Records a probe, and returns whether the node is reported as leaving.
-    pub(crate) fn record_and_check_leaving(&self) -> bool {
+    /// Records a probe, and returns whether `node` is reported as leaving.
+    pub(crate) fn record_and_check_leaving(&self, node: &NodeHandle) -> bool {
         *self.probed_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
-        self.is_leaving.load(Ordering::Acquire)
+        self.is_leaving.load(Ordering::Acquire) || node.is_stopping()
     }
 
     /// Returns a message prefix that names the hub, and the reason why the node is not ready. `None` if it is ready.
     fn why_not_ready(&self, node: &NodeHandle) -> Option<(String, NotReady)> {
-        if self.record_and_check_leaving() || !node.is_alive() {
+        if self.record_and_check_leaving(node) || !node.is_alive() {
             return Some((String::new(), NotReady::Leaving));
         }
         node.hubs()

@@ -2,21 +2,9 @@
 
 use std::time::Duration;
 
-use process_hub_core::config::MembershipConfig;
+pub(crate) use process_hub_core::config::parse_span as with_unit;
 
 const DAY: Duration = Duration::from_secs(86_400);
-
-/// Parses a duration as a setting's value is parsed, or a number of days.
-pub(crate) fn with_unit(text: &str) -> Result<Duration, String> {
-    let (setting, times) = match text.trim().strip_suffix('d') {
-        Some(days) => (format!("{days}h"), 24),
-        None => (text.trim().to_owned(), 1),
-    };
-    // The core's parser is private, so go through a setting.
-    let mut config = MembershipConfig::default();
-    let read = config.set("suspicion", &setting).map(|()| config.suspicion * times);
-    read.map_err(|_| format!("`{text}` is not a duration: write it as 500ms, 1.5s, 10m, 6h or 2d"))
-}
 
 /// A bare number counts seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {

@@ -124,7 +124,7 @@ fn leaving_node_serves_while_not_ready() {
     }
 
     // A second signal ends the delay.
-    n2.signal(Signal::TERM);
+    n2.signal_again();
     let (status, log) = n2.ended();
     assert!(status.success(), "{log:#?}");
 }

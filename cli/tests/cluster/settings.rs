@@ -152,7 +152,7 @@ fn forced_leave_reports_lost_children() {
     meet(&[&n1, &n2]);
     n1.signal(Signal::TERM);
     logs_error(&n1, &["not leaving", "20 children", "n2 has weight 0"]);
-    n1.signal(Signal::TERM);
+    n1.signal_again();
 
     let (status, log) = n1.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
@@ -179,7 +179,7 @@ fn saved_children_return_with_their_node() {
     logs_error(&n1, &["redundancy is singularity here and replication:2 there"]);
     n1.signal(Signal::TERM);
     logs_error(&n1, &["not leaving", "20 children", "n2 has other settings"]);
-    n1.signal(Signal::TERM);
+    n1.signal_again();
 
     let (status, log) = n1.ended();
     assert!(status.success(), "{log:#?}");

@@ -179,7 +179,7 @@ fn one_of_two_simultaneous_evictions_waits_until_forced() {
     agreed(&[&waiting, &n3], CHILDREN);
     assert_states_kept(&n3);
 
-    waiting.signal(Signal::TERM);
+    waiting.signal_again();
     let (status, log) = waiting.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
     assert!(has_line(&log, &["ERROR", "ended a quorum", "children=0"]), "{log:#?}");

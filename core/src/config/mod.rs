@@ -23,6 +23,8 @@ pub(crate) use strategy::MoveSettings;
 pub use strategy::{
     Distribution, Factor, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
+#[doc(hidden)]
+pub use text::parse_span;
 
 /// Fixed size limits. They bound the memory that a peer can make a node use.
 ///

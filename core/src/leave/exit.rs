@@ -58,8 +58,6 @@ pub enum Action {
         /// Whether running work is interrupted.
         hurries: bool,
     },
-    /// A signal of this name has arrived while the children were moving. Shut the node down at once.
-    Interrupt(&'static str),
 }
 
 /// The answer to an [`Action`], or an interruption.
@@ -245,7 +243,7 @@ impl Exit {
     fn signalled(&mut self, name: &'static str) -> Action {
         // A forced leave has no wait left that the signal could end.
         if self.is_forced || matches!(self.stage, Stage::Signalled(_)) {
-            return Action::Interrupt(name);
+            return self.cut_short(name);
         }
 
         self.enter(Stage::Signalled(name), Action::Look)
@@ -256,7 +254,7 @@ impl Exit {
         // Children that still wait for a taker are not moving, and get their `stop`.
         let are_children_moving = situation.has_begun && situation.has_taker();
         if are_children_moving {
-            return Action::Interrupt(signal);
+            return self.cut_short(signal);
         }
 
         self.ended_quorums = situation.needed_by;
@@ -267,6 +265,13 @@ impl Exit {
         tracing::warn!(why, "the leave is forced");
         self.is_forced = true;
         self.enter(Stage::Leaving, Action::Force { deadline: self.forced_deadline(now), hurries })
+    }
+
+    /// Moves the deadline to the present. Unlike a shutdown, the deadline settles the account.
+    fn cut_short(&mut self, why: &str) -> Action {
+        tracing::warn!(why, "leaving at once");
+        self.is_forced = true;
+        self.enter(Stage::Leaving, Action::Force { deadline: Duration::ZERO, hurries: true })
     }
 
     fn remaining(&self, now: Time) -> Duration {

@@ -21,7 +21,7 @@ use crate::options::NodeOptions;
 use crate::record::Recorder;
 use crate::runtime::{AnyRuntime, Runtime};
 use crate::session::{self, Credentials};
-use crate::shared::NodeShared;
+use crate::shared::{NodeShared, ServiceStage};
 use crate::stats::Stats;
 use crate::transport::{Listener, Transport};
 use crate::wait::unless;
@@ -79,6 +79,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         is_recall_asked: Default::default(),
         failure: Default::default(),
         leave_account: Default::default(),
+        service_stage: watch::Sender::new(ServiceStage::Serving),
         map_seed: runtime.random_u64(),
         mailbox_capacity: options.mailbox_capacity,
         has_store: options.store.is_some(),

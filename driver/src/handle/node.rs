@@ -28,6 +28,10 @@ impl NodeHandle {
         Self(shared)
     }
 
+    pub(crate) fn shared(&self) -> &NodeShared {
+        &self.0
+    }
+
     pub(crate) fn clock(&self) -> crate::Clock {
         crate::Clock(self.0.runtime.clone())
     }

@@ -36,17 +36,17 @@ pub(super) async fn run_until_left(
     log_needed_time(&options);
 
     match unless(unless(&mut forced, signals.next()), node.closed()).await {
-        Err(Ok(signal)) => leave(&options, signal, signals, Some(forced)).await,
-        Err(Err(reason)) => leave(&options, reason, signals, None).await,
-        Ok(()) => Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
+        Err(Ok(signal)) => leave(&options, signal, &mut signals, Some(forced)).await,
+        Err(Err(reason)) => leave(&options, reason, &mut signals, None).await,
+        Ok(()) => Err(SignalLeaveError::of_ended(node)),
     }
 }
 
 /// Leaves for the reason `why`. `forced` completes when the program forces the leave, and is `None` if it has done so.
-async fn leave(
+pub(super) async fn leave(
     options: &Options,
     why: &'static str,
-    mut signals: impl StopRequests,
+    signals: &mut impl StopRequests,
     mut forced: Option<BoxFuture<&'static str>>,
 ) -> Result<(), SignalLeaveError> {
     let node = &options.node;
@@ -67,7 +67,7 @@ async fn leave(
             forced = None;
         }
 
-        let event = match unless(preparations.carry_out(action), interruption(&mut signals, &mut forced)).await {
+        let event = match unless(preparations.carry_out(action), interruption(signals, &mut forced)).await {
             Ok(interruption) => interruption,
             Err(Some(answer)) => answer,
             Err(None) => return conclude(node, exit.ended_quorums()),
@@ -92,7 +92,7 @@ async fn interruption(signals: &mut impl StopRequests, forced: &mut Option<BoxFu
 }
 
 /// Logs how long the activities of durable children can delay a leave.
-fn log_needed_time(options: &Options) {
+pub(super) fn log_needed_time(options: &Options) {
     let node = &options.node;
     for (activity, needed) in ask_extensions(node, |extension, hub| extension.needed_deadline(hub)) {
         if options.has_custom_timeout && options.timeout < needed {
@@ -138,15 +138,9 @@ impl Preparations<'_> {
                 self.undo();
                 Some(Event::Done)
             }
-            Action::TryLeave(deadline) => try_leave(node, deadline).await.map(Event::Stayed),
+            Action::TryLeave(deadline) => attempt(node, deadline).await.map(Event::Stayed),
             Action::Force { deadline, hurries } => {
                 self.force(deadline, hurries).await;
-                None
-            }
-            Action::Interrupt(why) => {
-                tracing::warn!(target: LOG, why, "leaving at once");
-                // The children get no `stop`, but a shutdown still saves the most recent starts and stops.
-                node.shutdown().await;
                 None
             }
         }
@@ -193,7 +187,7 @@ impl Preparations<'_> {
 }
 
 /// Returns the node's refusal, or `None` if the node has left or ended.
-async fn try_leave(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
+async fn attempt(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
     match node.try_leave(deadline).await {
         Err(LeaveError::Quorum(needed)) => Some(Stayed::Quorum(needed)),
         Err(LeaveError::LastCopies(last)) => Some(Stayed::LastCopies(last)),
@@ -204,9 +198,10 @@ async fn try_leave(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
 
 /// Logs how the leave has ended, and converts that to the result from which a program takes its exit status.
 fn conclude(node: &NodeHandle, ended_quorums: &[HubId]) -> Result<(), SignalLeaveError> {
+    // Only an account proves that nothing was lost.
     let Some(account) = node.leave_account() else {
-        tracing::warn!(target: LOG, "left without finishing the handover");
-        return Ok(());
+        tracing::error!(target: LOG, "the node has ended before its leave was over");
+        return Err(SignalLeaveError::of_ended(node));
     };
 
     if !ended_quorums.is_empty() {

@@ -1,6 +1,7 @@
 //! Leaving the cluster when the process is asked to stop. Programs get these items from `process_hub::tcp`.
 
 mod exit;
+mod service;
 #[cfg(feature = "signals")]
 mod signals;
 
@@ -12,6 +13,7 @@ use std::time::Duration;
 #[cfg(feature = "signals")]
 use crate::runtime::BoxFuture;
 use crate::{HubId, NodeFailure, NodeHandle};
+pub use service::{close_service, fail_probes};
 #[cfg(feature = "signals")]
 pub use signals::Signals;
 
@@ -25,13 +27,14 @@ pub trait Probed: Send + Sync + 'static {
 }
 
 /// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does. `NodeBuilder::run` calls
-/// this for you. Call it yourself to set the leave's timeout, or to fail a readiness probe first.
+/// this for you. Call it yourself only if your program must start its node with `start`.
 /// **Unlike `run`, this function turns no handover on.** Give each hub
 /// [`Migration::with_handover`](crate::Migration::with_handover), or the children lose their states as they move.
 ///
 /// The node moves its children to other nodes. While a quorum needs the node, or no other node can take its children,
 /// it keeps serving, for up to two thirds of the timeout. After that time, or at a second signal, it leaves anyway, and
-/// its children run their `stop` callback. A signal that arrives while children are moving ends the node at once.
+/// its children run their `stop` callback. A signal that arrives while children are moving ends the leave at once, and
+/// the leave fails if that loses anything. Signals within a second count as one. This function never ends the process.
 ///
 /// The running activities of durable children finish first, each within its `TIMEOUT`. A second
 /// signal interrupts them, and forces the leave.
@@ -149,12 +152,21 @@ pub enum SignalLeaveError {
         "{0} callbacks were killed as this node left: raise the timeout that the log names, or shorten the callbacks"
     )]
     CallbacksKilled(u64),
-    /// The node failed before its leave began.
+    /// The node failed before it had left.
     #[error(transparent)]
     Failed(NodeFailure),
-    /// The node ended before this leave: its driver has panicked, or other code has made it leave or shut it down.
+    /// The node ended before this leave was over: its driver has panicked, or other code has made it leave or shut it down.
     #[error("the node ended by itself: see the log")]
     Closed,
+}
+
+impl SignalLeaveError {
+    /// The error for a node that has ended without this leave. Only for `process-hub-tcp`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_ended(node: &NodeHandle) -> Self {
+        node.failure().map_or(Self::Closed, Self::Failed)
+    }
 }
 
 fn names(hubs: &[HubId]) -> String {
@@ -171,6 +183,24 @@ impl Signals {
             signals: self,
             forced: Box::pin(std::future::pending()),
         }
+    }
+
+    /// Leaves for the reason `why`, without waiting for a first signal. Only for `process-hub-tcp`.
+    #[doc(hidden)]
+    pub async fn leave_now(
+        &mut self,
+        node: &NodeHandle,
+        why: &'static str,
+        timeout: Option<Duration>,
+    ) -> Result<(), SignalLeaveError> {
+        let mut options = Options::new(node);
+        if let Some(timeout) = timeout {
+            options.timeout = timeout;
+            options.has_custom_timeout = true;
+        }
+
+        exit::log_needed_time(&options);
+        exit::leave(&options, why, self, Some(Box::pin(std::future::pending()))).await
     }
 }
 

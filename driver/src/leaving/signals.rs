@@ -1,21 +1,22 @@
 //! Signals that ask a node to leave.
 
+use std::time::{Duration, Instant};
+
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// One stop often arrives as two signals: a wrapper such as `npm` or `timeout` passes on a signal that the whole
+/// process group has received.
+const SAME_STOP: Duration = Duration::from_secs(1);
+const HANGUP: &str = "SIGHUP";
 
 /// Listens for the signals that ask this process to stop: ctrl-c and, on Unix, SIGTERM and SIGHUP (sent when a terminal
 /// closes). Once this is created, those signals no longer terminate the process directly.
 #[derive(Debug)]
 pub struct Signals {
-    /// The reason from [`Signals::raise`], until `next` has returned it.
-    raised: Option<&'static str>,
-    /// `None` if the handler could not be installed. The signal then keeps its default effect.
-    #[cfg(unix)]
-    interrupt: Option<Signal>,
-    #[cfg(unix)]
-    terminate: Option<Signal>,
-    #[cfg(unix)]
-    hangup: Option<Signal>,
+    handlers: Handlers,
+    /// When the last signal arrived that was no duplicate.
+    counted_at: Option<Instant>,
 }
 
 impl Default for Signals {
@@ -25,45 +26,76 @@ impl Default for Signals {
 }
 
 impl Signals {
-    /// Makes [`Signals::next`] return `why` at once, like a signal of that name. Only for `process-hub-tcp`.
-    #[doc(hidden)]
-    pub fn raise(&mut self, why: &'static str) {
-        self.raised = Some(why);
-    }
-}
-
-#[cfg(unix)]
-impl Signals {
     /// Installs the signal handlers, for the rest of the process's run.
     ///
     /// # Panics
-    /// Panics if called outside a tokio runtime that has its I/O driver enabled, as tokio's sockets do.
+    /// On Unix, panics if called outside a tokio runtime that has its I/O driver enabled, as tokio's sockets do.
     #[must_use]
     pub fn new() -> Self {
+        Self { handlers: Handlers::install(), counted_at: None }
+    }
+
+    /// Waits for the next signal and returns its name: `interrupt`, `SIGTERM` or `SIGHUP`. Signals within a second
+    /// count as one.
+    pub async fn next(&mut self) -> &'static str {
+        loop {
+            let name = self.handlers.next().await;
+
+            // A duplicate does not extend the second, or ctrl-c in quick succession would never count.
+            let now = Instant::now();
+            if self.duplicates_until().is_none_or(|until| until <= now) {
+                self.counted_at = Some(now);
+                return name;
+            }
+        }
+    }
+
+    /// Waits for a signal that hurries a stop. Only for `process-hub-tcp`.
+    #[doc(hidden)]
+    pub async fn urgent(&mut self) -> &'static str {
+        loop {
+            // The stop may have had another cause. The first signal then asks only for the stop that is under way.
+            let is_first = self.counted_at.is_none();
+            let name = self.next().await;
+
+            // SIGHUP shows no impatience: it follows when a terminal closes, and service managers send it after SIGTERM.
+            if !is_first && name != HANGUP {
+                return name;
+            }
+        }
+    }
+
+    /// Until when a signal only repeats the last one. Only for `process-hub-tcp`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn duplicates_until(&self) -> Option<Instant> {
+        self.counted_at.map(|at| at + SAME_STOP)
+    }
+}
+
+/// A field is `None` if its handler could not be installed. The signal then keeps its default effect.
+#[cfg(unix)]
+#[derive(Debug)]
+struct Handlers {
+    interrupt: Option<Signal>,
+    terminate: Option<Signal>,
+    hangup: Option<Signal>,
+}
+
+#[cfg(unix)]
+impl Handlers {
+    fn install() -> Self {
         let listen = |kind| signal(kind).ok();
         Self {
-            raised: None,
             interrupt: listen(SignalKind::interrupt()),
             terminate: listen(SignalKind::terminate()),
             hangup: if ignores_hangup() { None } else { listen(SignalKind::hangup()) },
         }
     }
 
-    /// Waits for the next signal and returns its name: `interrupt`, `SIGTERM` or `SIGHUP`.
-    pub async fn next(&mut self) -> &'static str {
-        if let Some(why) = self.raised.take() {
-            return why;
-        }
-
-        let Self { interrupt, terminate, hangup, .. } = self;
-        first_of([(interrupt, "interrupt"), (terminate, "SIGTERM"), (hangup, "SIGHUP")]).await
-    }
-
-    /// Waits for a signal that can force an immediate stop. SIGHUP is excluded because it arrives as a duplicate: both
-    /// the shell and the kernel send it when a terminal closes, and service managers send it after SIGTERM.
-    #[doc(hidden)]
-    pub async fn urgent(&mut self) -> &'static str {
-        first_of([(&mut self.interrupt, "interrupt"), (&mut self.terminate, "SIGTERM")]).await
+    async fn next(&mut self) -> &'static str {
+        let Self { interrupt, terminate, hangup } = self;
+        first_of([(interrupt, "interrupt"), (terminate, "SIGTERM"), (hangup, HANGUP)]).await
     }
 }
 
@@ -100,28 +132,19 @@ fn shell_ignores_hangup() -> bool {
 }
 
 #[cfg(not(unix))]
-impl Signals {
-    /// Creates the listener for ctrl-c.
-    #[must_use]
-    pub fn new() -> Self {
-        Self { raised: None }
+#[derive(Debug)]
+struct Handlers;
+
+#[cfg(not(unix))]
+impl Handlers {
+    fn install() -> Self {
+        Self
     }
 
-    /// Waits for ctrl-c and returns the signal's name.
-    pub async fn next(&mut self) -> &'static str {
-        if let Some(why) = self.raised.take() {
-            return why;
-        }
-
+    async fn next(&mut self) -> &'static str {
         match tokio::signal::ctrl_c().await {
             Ok(()) => "interrupt",
             Err(_) => std::future::pending().await,
         }
-    }
-
-    /// Equivalent to `next`, since this platform has no SIGHUP.
-    #[doc(hidden)]
-    pub async fn urgent(&mut self) -> &'static str {
-        self.next().await
     }
 }

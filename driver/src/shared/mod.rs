@@ -13,6 +13,6 @@ pub use hub::{Hub, OnBlocked};
 pub(crate) use command::{Command, MailboxCheck, ask, await_answer, leave_situation, submit};
 pub(crate) use hub::{HubShared, HubSlot, ReadinessObstacles};
 pub(crate) use monitor::{AwaitedEnd, OpenedWatch};
-pub(crate) use node::NodeShared;
+pub(crate) use node::{NodeShared, ServiceStage};
 pub(crate) use report::{ChildReport, ChildReports, Report};
 pub(crate) use self_wait::Awaited;

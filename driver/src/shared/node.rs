@@ -39,6 +39,7 @@ pub(crate) struct NodeShared {
     pub(crate) failure: OnceLock<NodeFailure>,
     /// Set once the node has left the cluster.
     pub(crate) leave_account: OnceLock<process_hub_core::LeaveAccount>,
+    pub(crate) service_stage: watch::Sender<ServiceStage>,
     pub(crate) map_seed: u64,
     pub(crate) mailbox_capacity: usize,
     pub(crate) has_store: bool,
@@ -56,6 +57,16 @@ pub(crate) struct NodeShared {
     pub(crate) handshake_members: watch::Sender<Arc<[MemberInfo]>>,
     pub(crate) hubs: RwLock<HubSlot>,
     pub(crate) stats: Stats,
+}
+
+/// How far `run` has stopped the service of this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ServiceStage {
+    Serving,
+    /// The probes fail, but the service still accepts requests.
+    Unready,
+    /// The service should accept no further requests.
+    Closing,
 }
 
 impl NodeShared {

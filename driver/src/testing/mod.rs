@@ -21,7 +21,7 @@ pub(crate) use self::alone::*;
 pub use self::child::TestChild;
 pub use self::fakes::FakeChildren;
 use crate::runtime::{AnyRuntime, Runtime};
-use crate::shared::{ChildReport, Command, NodeShared};
+use crate::shared::{ChildReport, Command, NodeShared, ServiceStage};
 use crate::stats::Stats;
 use crate::watch;
 
@@ -63,6 +63,7 @@ fn node_without_driver(
         is_recall_asked: Default::default(),
         failure: Default::default(),
         leave_account: Default::default(),
+        service_stage: watch::Sender::new(ServiceStage::Serving),
         map_seed: 7,
         mailbox_capacity,
         has_store: false,

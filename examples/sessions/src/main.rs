@@ -12,8 +12,8 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use process_hub::{Hub, HubConfig, MessageFor, Migration, NodeHandle};
+use process_hub_tcp::Node;
 use process_hub_tcp::admin::Admin;
-use process_hub_tcp::{Node, Signals};
 use tokio::net::TcpListener;
 
 use crate::session::{GetStatus, Invite, Post, Session};
@@ -21,7 +21,7 @@ use crate::store::Store;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    tracing_subscriber::fmt().init();
+    tracing_subscriber::fmt().log_internal_errors(false).init();
 
     let args: Vec<String> = std::env::args().collect();
     let [_, name, database, http, admin, listen, join @ ..] = &args[..] else {
@@ -30,12 +30,12 @@ async fn main() -> anyhow::Result<()> {
 
     let store = Store::open(database).with_context(|| format!("cannot open {database}"))?;
 
-    // The open HTTP requests need the node, so the server gets time to finish them before the node leaves.
-    let mut signals = Signals::new();
-    let terminated = async move { _ = signals.next().await };
+    // At a signal, a balancer gets time to notice the failing probe. The open HTTP requests need the node, so the server
+    // then gets time to finish them before the node leaves.
     let builder = Node::builder(name)
         .listen(listen)
         .join(join)
+        .leave_delay(Duration::from_secs(2))
         .service_grace(Duration::from_secs(10));
 
     let service = async |node: NodeHandle| {
@@ -43,11 +43,11 @@ async fn main() -> anyhow::Result<()> {
         let migration = "hot:state_query_timeout=10s".parse::<Migration>()?;
         let config = HubConfig { migration, ..HubConfig::new("sessions".parse()?) };
         let hub = node.hub(config).resource(store).child::<Session>().start().await?;
-        Admin::new(node).serve(bind(admin).await?)?;
+        Admin::new(node.clone()).serve(bind(admin).await?)?;
         hub.ready().await?;
 
         let server = axum::serve(bind(http).await?, router(hub));
-        Ok(server.with_graceful_shutdown(terminated).await?)
+        Ok(server.with_graceful_shutdown(node.stop_signal()).await?)
     };
     builder.run(service).await
 }

@@ -75,6 +75,15 @@ pub enum StartError {
     #[cfg(feature = "tls")]
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// An environment variable that `NodeBuilder::run` reads is invalid.
+    #[error("the environment variable {name} is invalid: {problem}")]
+    #[non_exhaustive]
+    Variable {
+        /// The variable's name.
+        name: &'static str,
+        /// The fault of its value, and the accepted forms.
+        problem: String,
+    },
     /// Any other failure to start the node.
     #[error(transparent)]
     Node(StartNodeError),

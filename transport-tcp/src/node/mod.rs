@@ -71,7 +71,7 @@ impl Node {
             busy_poll: Duration::ZERO,
             handover: false,
             #[cfg(feature = "leave-on-signal")]
-            service_grace: Duration::ZERO,
+            stop_times: run::StopTimes::default(),
         }
     }
 }
@@ -103,7 +103,7 @@ pub struct NodeBuilder {
     busy_poll: Duration,
     handover: bool,
     #[cfg(feature = "leave-on-signal")]
-    service_grace: Duration,
+    stop_times: run::StopTimes,
 }
 
 // A custom store or sink would take these away from every builder. The builder never calls either before it is consumed.
@@ -274,35 +274,49 @@ impl NodeBuilder {
         self
     }
 
-    /// After a signal, lets the service of [`run`](Self::run) go on for up to `grace`, so that a server can finish its
-    /// open requests. The service listens for the signal itself. An orderly leave begins when the service returns, when
-    /// `grace` has passed, or at a second signal. Add `grace` to the time that your service manager waits for a leave.
+    /// After a signal, [`run`](Self::run) fails the node's [probes](driver::NodeHandle::is_stopping), and keeps the
+    /// service running for `delay`, so that load balancers can switch to other nodes. The environment variable
+    /// `PROCESS_HUB_LEAVE_DELAY` overrides this. Default: zero.
+    #[cfg(feature = "leave-on-signal")]
+    pub fn leave_delay(mut self, delay: Duration) -> Self {
+        self.stop_times.delay = delay;
+        self
+    }
+
+    /// After a signal and the [delay](Self::leave_delay), lets the service of [`run`](Self::run) go on for up to
+    /// `grace`, so that a server can finish its open requests. [`stop_signal`](driver::NodeHandle::stop_signal) completes
+    /// when the grace begins. The node leaves when the service returns, when `grace` has passed, or at a second signal.
     /// Default: zero, which drops the service at once.
     ///
     /// ```no_run
     /// use process_hub::prelude::*;
-    /// # use process_hub_tcp::{Node, Signals};
-    /// # #[cfg(any())]
-    /// use process_hub::tcp::Signals;
+    /// # use process_hub_tcp::Node;
     /// use std::time::Duration;
     ///
     /// #[tokio::main]
     /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    ///     let mut signals = Signals::new(); // on Unix, this remembers a signal from here on
-    ///     let stop = async move { _ = signals.next().await };
-    ///
     ///     let builder = Node::builder("n1").service_grace(Duration::from_secs(10));
     ///     builder.run(async |node| {
     ///         let hub = node.hub(HubConfig::new("games".parse()?)).start().await?;
     ///         let app = axum::Router::new().with_state(hub); // with your routes
     ///         let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
-    ///         Ok(axum::serve(listener, app).with_graceful_shutdown(stop).await?)
+    ///         Ok(axum::serve(listener, app).with_graceful_shutdown(node.stop_signal()).await?)
     ///     }).await
     /// }
     /// ```
     #[cfg(feature = "leave-on-signal")]
     pub fn service_grace(mut self, grace: Duration) -> Self {
-        self.service_grace = grace;
+        self.stop_times.grace = grace;
+        self
+    }
+
+    /// Limits the stop of [`run`](Self::run) after the [delay](Self::leave_delay): the service's grace, which gets two
+    /// thirds at most, and the leave. Your service manager must wait longer than the delay plus this timeout. The
+    /// environment variable `PROCESS_HUB_LEAVE_TIMEOUT` overrides this. Default: 15 s after the grace and the running
+    /// activities of durable children have ended.
+    #[cfg(feature = "leave-on-signal")]
+    pub fn leave_timeout(mut self, timeout: Duration) -> Self {
+        self.stop_times.timeout = Some(timeout);
         self
     }
 }

@@ -60,6 +60,8 @@ impl NodeBuilder {
         let started = driver::start(options, runtime, BusyPoll::new(Tcp, window)).await;
         if let Ok(node) = &started {
             tokio::spawn(sigterm::report_while_unhandled(node.clone()));
+            #[cfg(feature = "leave-on-signal")]
+            super::run::keep_process_for(node.clone());
         }
 
         started.map_err(|error| match error {

@@ -20,6 +20,9 @@ pub(crate) const PROGRAM: &str = match option_env!("PROCESS_HUB_PROGRAM") {
     None => env!("CARGO_BIN_EXE_process-hub"),
 };
 
+/// A node counts the signals within this time as one.
+pub(crate) const SAME_STOP: Duration = Duration::from_secs(1);
+
 /// Runs the program to completion.
 ///
 /// # Panics
@@ -257,6 +260,12 @@ impl Node {
             let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
             waitid(WaitId::Pid(pid), options).unwrap();
         }
+    }
+
+    /// Sends SIGTERM again, so late that it is no duplicate. The node must have shown that it has the first signal.
+    pub(crate) fn signal_again(&self) {
+        thread::sleep(SAME_STOP);
+        self.signal(Signal::TERM);
     }
 
     /// Kills the node with SIGKILL and reaps it.

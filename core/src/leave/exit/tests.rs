@@ -14,6 +14,7 @@ const TERMS: Terms = Terms {
     delay: Duration::from_secs(2),
     finishes_work: true,
 };
+const AT_ONCE: Action = Action::Force { deadline: Duration::ZERO, hurries: true };
 
 /// Returns the hubs whose quorums the leave has ended.
 fn check_under(terms: Terms, script: Vec<(u32, Event, Action)>) -> Vec<HubId> {
@@ -153,7 +154,7 @@ fn a_second_signal_forces_a_waiting_leave_and_a_third_ends_it() {
     let script = vec![
         (1, Event::Signal("interrupt"), Action::Look),
         (1, needed(), Action::Force { deadline: 14 * SECOND, hurries: true }),
-        (2, Event::Signal("SIGTERM"), Action::Interrupt("SIGTERM")),
+        (2, Event::Signal("SIGTERM"), AT_ONCE),
     ];
     assert_eq!(check_under(TERMS, script), [hub()]);
 }
@@ -161,10 +162,7 @@ fn a_second_signal_forces_a_waiting_leave_and_a_third_ends_it() {
 #[test]
 fn a_second_signal_interrupts_moving_children() {
     let moving = Situation { has_begun: true, ..Situation::default() };
-    check(vec![
-        (1, Event::Signal("interrupt"), Action::Look),
-        (1, Event::Looked(moving), Action::Interrupt("interrupt")),
-    ]);
+    check(vec![(1, Event::Signal("interrupt"), Action::Look), (1, Event::Looked(moving), AT_ONCE)]);
 }
 
 #[test]

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use metrics_exporter_prometheus::PrometheusBuilder;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use process_hub::NodeHandle;
 use process_hub::admin::Admin;
 use process_hub::durable::store::AnyStore;
 use process_hub::gateway::{Exposed, Grant, Tls, Tokens, Verb};
 use process_hub::prelude::*;
-use process_hub::tcp::{Signals, TlsFiles};
+use process_hub::tcp::TlsFiles;
 use shop::kinds::Item; // a durable kind
 use tokio::net::TcpListener;
 
@@ -23,9 +24,9 @@ fn file(path: &str) -> Result<String> {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    // Install all three before the node starts. The dashboard needs the buckets.
-    let signals = Signals::new();
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    // Install both before the node starts. The dashboard needs the buckets.
+    let log = tracing_subscriber::fmt().with_writer(std::io::stderr);
+    log.log_internal_errors(false).init();
     let recorder = PrometheusBuilder::new()
         .set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?
         .install_recorder()?;
@@ -40,19 +41,29 @@ async fn main() -> Result<()> {
     });
 
     let name = variable("NAME")?;
-    let mut node = Node::builder(&name).listen(variable("LISTEN")?).join(variable("JOIN").ok());
+    let mut builder = Node::builder(&name).listen(variable("LISTEN")?).join(variable("JOIN").ok());
     if let Ok(version) = variable("MAX_PROTOCOL") {
-        node = node.max_protocol(version.parse::<u16>().context("set MAX_PROTOCOL to a number")?);
+        builder = builder.max_protocol(version.parse::<u16>().context("set MAX_PROTOCOL to a number")?);
     }
     if let Ok(cluster) = variable("CLUSTER") {
-        node = node.cluster(cluster);
+        builder = builder.cluster(cluster);
     }
     // During a rotation, the file has two cookies.
     for cookie in file("cookie")?.split('\n') {
-        node = node.cookie(cookie.trim());
+        builder = builder.cookie(cookie.trim());
     }
-    let node = node.tls(TlsFiles::in_dir(&name)).data_dir("data").start().await?;
 
+    builder
+        .tls(TlsFiles::in_dir(&name))
+        .data_dir("data")
+        .leave_delay(Duration::from_secs(2))
+        .service_grace(Duration::from_secs(10))
+        .leave_timeout(Duration::from_secs(60))
+        .run(async |node| serve(node, recorder).await)
+        .await
+}
+
+async fn serve(node: NodeHandle, recorder: PrometheusHandle) -> Result<()> {
     let hub = node
         .hub(HubConfig::new("shop".parse()?))
         .state_store(AnyStore::from_url(&file("store")?)?)
@@ -70,7 +81,6 @@ async fn main() -> Result<()> {
     let admin = Admin::new(node.clone())
         .token(file("token")?)
         .metrics(move || recorder.render());
-    let probes = admin.probes();
     admin.serve(operators)?;
 
     let tokens = Tokens::default();
@@ -78,17 +88,12 @@ async fn main() -> Result<()> {
 
     let items = Exposed::<Item>::public();
     let tls = Tls::new(file("gateway.pem")?.as_bytes(), file("gateway.key")?.as_bytes())?;
-    let gateway = Gateway::new(hub)
-        .expose(items)
-        .tokens(tokens)
-        .tls(tls)
-        .probes(probes.clone())
-        .serve(clients)?;
+    let gateway = Gateway::new(hub).expose(items).tokens(tokens).tls(tls).serve(clients)?;
 
-    // At a signal, the probes fail, the activities finish, and the children move to other nodes.
-    let left = signals.leave(&node).probes(probes).timeout(Duration::from_secs(60)).await;
+    // The probes have failed for the delay by now. The node leaves once this function returns.
+    node.stop_signal().await;
     gateway.stop().await;
-    Ok(left?)
+    Ok(())
 }
 
 #[cfg(all(test, unix))]

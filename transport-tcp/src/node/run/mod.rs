@@ -1,0 +1,211 @@
+//! A node with all that a deployment needs, from its start to the end of its process.
+//!
+//! | file | job |
+//! |---|---|
+//! | `mod` | the order of a stop |
+//! | `times` | how long each step may take |
+//! | `service` | the program's closure, and the ways in which it ends |
+//! | `last_signal` | ends a process that lingers after the leave |
+
+mod last_signal;
+mod service;
+mod times;
+
+use std::io::Write;
+use std::panic::resume_unwind;
+use std::time::Duration;
+
+use driver::NodeHandle;
+use driver::leaving::{SignalLeaveError, Signals, close_service, fail_probes};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::Level;
+use tracing::subscriber::NoSubscriber;
+
+use self::last_signal::Presence;
+pub(super) use self::last_signal::keep_process_for;
+use self::service::Service;
+pub(super) use self::times::StopTimes;
+use super::NodeBuilder;
+use super::error::StartError;
+
+const LOG: &str = "process_hub_tcp::node";
+
+/// The exit status of a Rust program whose `main` panics.
+const PANIC_STATUS: i32 = 101;
+
+impl NodeBuilder {
+    /// Starts the node, and runs `service` on it, such that children keep their state through a deployment. Make this
+    /// the last expression of `main`. It needs the feature `leave-on-signal`.
+    ///
+    /// Each hub that `service` opens gets [handover](driver::Migration::with_handover), unless the hub has replicas.
+    /// A kind moves its state if its macro has the option `handover`.
+    ///
+    /// ```
+    /// use process_hub::prelude::*;
+    /// # use process_hub_tcp::Node;
+    /// # use process_hub_tcp::kinds::Counter;
+    ///
+    /// #[tokio::main]
+    /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    ///     let builder = Node::builder("n1");
+    ///     builder.run(async |node| {
+    ///         let hub = node.hub(HubConfig::new("games".parse()?)).child::<Counter>().start().await?;
+    ///         assert!(hub.config().migration.hands_over());
+    ///         // Await your server here, or `std::future::pending()`.
+    ///         Ok(())
+    ///     }).await
+    /// }
+    /// ```
+    ///
+    /// `service` must not block its thread, and should return instead of making the node leave. The node reports slips
+    /// and losses through `tracing`. If no subscriber takes its warnings, `run` says so in one line on standard error.
+    ///
+    /// # The order of a stop
+    /// A stop begins on SIGTERM, SIGHUP or ctrl-c, or when `service` returns or panics.
+    ///
+    /// 1. The [probes](NodeHandle::is_stopping) fail.
+    /// 2. `service` goes on for the [`leave_delay`](Self::leave_delay).
+    /// 3. [`NodeHandle::stop_signal`] completes, and `service` gets its [`service_grace`](Self::service_grace) to
+    ///    return. Then `service` is dropped at its current `await`. Spawned tasks and other threads go on.
+    /// 4. The node moves its children away and [leaves](crate::leave_on_signal), within the
+    ///    [`leave_timeout`](Self::leave_timeout).
+    /// 5. `run` returns, or continues the panic of `service`.
+    ///
+    /// Signals within a second count as one. A second signal skips to step 4, or hurries that step. After step 5, a
+    /// further signal ends the process with the status of this stop, unless the process has another node by then.
+    ///
+    /// # Errors
+    /// When the node cannot start, `service` fails, the node ends by itself, or the leave is not clean. `E` is usually
+    /// `Box<dyn Error>` or anyhow's error.
+    pub async fn run<E>(mut self, service: impl AsyncFnOnce(NodeHandle) -> Result<(), E>) -> Result<(), E>
+    where
+        E: From<StartError> + From<SignalLeaveError>,
+    {
+        // First, so that a signal during a slow start is no crash.
+        let mut signals = Signals::new();
+        let presence = Presence::begin();
+        warn_of_missing_log();
+
+        self.handover = true;
+        let times = self.stop_times.with_variables(|name| std::env::var_os(name))?;
+        let node = self.start().await?;
+
+        let mut service = Service::new(async { service(node.clone()).await });
+        let stop = tokio::select! {
+            biased;
+            () = node.closed() => None,
+            stop = serve(&node, &mut service, &mut signals, times) => Some(stop),
+        };
+        let served = service.end();
+
+        let left = match stop {
+            Some(Stop { why, grace_used }) => signals.leave_now(&node, why, times.for_leave(grace_used)).await,
+            None => Err(SignalLeaveError::of_ended(&node)),
+        };
+
+        let outcome = served.map(|served| served.and(left.map_err(E::from)));
+        let status = outcome.as_ref().map_or(PANIC_STATUS, |result| i32::from(result.is_err()));
+        presence.end_process_at_next_signal(status, &signals);
+        outcome.unwrap_or_else(|panic| resume_unwind(panic))
+    }
+}
+
+/// A stop whose service is over.
+struct Stop {
+    why: &'static str,
+    grace_used: Duration,
+}
+
+/// Runs the service, and then the steps of the stop that precede the leave.
+async fn serve<E>(
+    node: &NodeHandle,
+    service: &mut Service<impl Future<Output = Result<(), E>>, E>,
+    signals: &mut Signals,
+    times: StopTimes,
+) -> Stop {
+    // A node that was stopped while it started must not join its hubs, and no balancer knows it.
+    if let Ok(why) = timeout(Duration::ZERO, signals.next()).await {
+        return Stop { why, grace_used: Duration::ZERO };
+    }
+
+    let why = tokio::select! {
+        biased;
+        signal = signals.next() => signal,
+        cause = service.ended() => cause,
+    };
+
+    fail_probes(node);
+    let is_hurried = await_balancers(service, signals, times.delay).await.is_err();
+
+    close_service(node);
+    let began = Instant::now();
+    if !is_hurried {
+        await_open_requests(service, signals, times.for_service()).await;
+    }
+
+    Stop { why, grace_used: began.elapsed() }
+}
+
+/// A second signal has ended a wait.
+struct Hurried;
+
+/// Keeps the service running for `delay`. The delay outlasts the closure, because a server may run in another task.
+async fn await_balancers<E>(
+    service: &mut Service<impl Future<Output = Result<(), E>>, E>,
+    signals: &mut Signals,
+    delay: Duration,
+) -> Result<(), Hurried> {
+    if delay.is_zero() {
+        return Ok(());
+    }
+
+    tracing::info!(target: LOG, ?delay, "stopping: the probes fail, and load balancers get time to switch");
+    let keep_serving = async {
+        service.ended().await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        biased;
+        why = signals.urgent() => {
+            tracing::warn!(target: LOG, why, "the service is dropped at a second signal, so requests may fail");
+            Err(Hurried)
+        }
+        () = sleep(delay) => Ok(()),
+        never = keep_serving => never,
+    }
+}
+
+/// Runs the service until it returns, for `grace` at most.
+async fn await_open_requests<E>(
+    service: &mut Service<impl Future<Output = Result<(), E>>, E>,
+    signals: &mut Signals,
+    grace: Duration,
+) {
+    if grace.is_zero() {
+        return;
+    }
+
+    let cause = tokio::select! {
+        biased;
+        _ = service.ended() => return,
+        _ = signals.urgent() => "a second signal has arrived",
+        () = sleep(grace) => "it has not returned within its `service_grace`; let it return at `node.stop_signal()`",
+    };
+    tracing::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
+}
+
+/// Without a log, a forgotten `handover` loses states without a word.
+fn warn_of_missing_log() {
+    let notice = if tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
+        "`tracing` has no subscriber, so this node's warnings may be lost: set one up before `run`, for example with \
+         `tracing_subscriber::fmt().init()`"
+    } else if !tracing::event_enabled!(target: "process_hub", Level::WARN) {
+        "the subscriber of `tracing` drops this node's warnings: add `process_hub=warn` to its filter, for example in \
+         RUST_LOG"
+    } else {
+        return;
+    };
+
+    // Unlike `eprintln!`, this does not panic if standard error is closed.
+    let _ = writeln!(std::io::stderr(), "process-hub: {notice}");
+}

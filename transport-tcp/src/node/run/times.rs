@@ -1,0 +1,104 @@
+//! The times of a stop, from the builder and from the environment.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use process_hub_core::config::parse_span;
+use process_hub_core::leave::time_to_wait;
+
+use crate::StartError;
+
+const DELAY_VARIABLE: &str = "PROCESS_HUB_LEAVE_DELAY";
+const TIMEOUT_VARIABLE: &str = "PROCESS_HUB_LEAVE_TIMEOUT";
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::node) struct StopTimes {
+    pub(in crate::node) delay: Duration,
+    pub(in crate::node) grace: Duration,
+    /// Covers the grace and the leave.
+    pub(in crate::node) timeout: Option<Duration>,
+}
+
+impl StopTimes {
+    /// Applies the variables that `read` finds. They win, because the service manager that sets them also decides when
+    /// to kill the process.
+    pub(super) fn with_variables(self, read: impl Fn(&str) -> Option<OsString>) -> Result<Self, StartError> {
+        let delay = parse(DELAY_VARIABLE, read(DELAY_VARIABLE))?;
+        let timeout = parse(TIMEOUT_VARIABLE, read(TIMEOUT_VARIABLE))?;
+        Ok(Self {
+            delay: delay.unwrap_or(self.delay),
+            grace: self.grace,
+            timeout: timeout.or(self.timeout),
+        })
+    }
+
+    /// The service's grace. A service that never returns must not take the children's time.
+    pub(super) fn for_service(self) -> Duration {
+        self.timeout.map_or(self.grace, |timeout| self.grace.min(time_to_wait(timeout)))
+    }
+
+    /// The leave's timeout. `None` stands for the default.
+    pub(super) fn for_leave(self, grace_used: Duration) -> Option<Duration> {
+        // A service that has blocked its thread beyond its grace must not take the children's time either.
+        let grace_used = grace_used.min(self.for_service());
+        self.timeout.map(|timeout| timeout.saturating_sub(grace_used))
+    }
+}
+
+/// Reads a duration as the program's flags do. An empty variable counts as unset.
+fn parse(name: &'static str, value: Option<OsString>) -> Result<Option<Duration>, StartError> {
+    let value = value.unwrap_or_default();
+    let text = value.to_string_lossy();
+    let text = text.trim();
+    if text.is_empty() {
+        return Ok(None);
+    }
+
+    let seconds = text.parse::<u32>().map(|seconds| Duration::from_secs(seconds.into()));
+    match seconds.or_else(|_| parse_span(text)) {
+        Ok(span) => Ok(Some(span)),
+        Err(problem) => Err(StartError::Variable { name, problem }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+    const BUILT: StopTimes = StopTimes {
+        delay: SECOND,
+        grace: Duration::from_secs(30),
+        timeout: Some(Duration::from_secs(90)),
+    };
+
+    fn with(delay: &str, timeout: &str) -> Result<StopTimes, StartError> {
+        BUILT.with_variables(|name| Some(if name == DELAY_VARIABLE { delay } else { timeout }.into()))
+    }
+
+    #[test]
+    fn variables_override_the_builder_unless_they_are_empty() {
+        assert_eq!(BUILT.with_variables(|_| None).unwrap(), BUILT);
+        assert_eq!(with("", " ").unwrap(), BUILT);
+        assert_eq!(with("5", "2m\r\n").unwrap(), StopTimes { delay: 5 * SECOND, timeout: Some(120 * SECOND), ..BUILT });
+    }
+
+    #[test]
+    fn an_invalid_variable_is_named() {
+        for value in ["soon", "-1", "1.5", "99999999999999999999d"] {
+            let error = with("", value).unwrap_err().to_string();
+            assert!(error.contains(TIMEOUT_VARIABLE) && error.contains(value) && error.contains("1.5s"), "{error}");
+        }
+    }
+
+    #[test]
+    fn the_children_keep_a_third_of_the_timeout() {
+        assert_eq!((BUILT.for_service(), BUILT.for_leave(SECOND)), (30 * SECOND, Some(89 * SECOND)));
+
+        let short = StopTimes { timeout: Some(15 * SECOND), ..BUILT };
+        assert_eq!((short.for_service(), short.for_leave(60 * SECOND)), (10 * SECOND, Some(5 * SECOND)));
+
+        let default = StopTimes { timeout: None, ..BUILT };
+        assert_eq!((default.for_service(), default.for_leave(SECOND)), (30 * SECOND, None));
+    }
+}
