@@ -32,7 +32,7 @@ fn calls(body: &str, function: &str) -> bool {
 fn documented_walks_match_the_code() {
     let page = read("../../docs/internals/architecture.md");
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
-    assert_eq!(walks.len(), 8);
+    assert_eq!(walks.len(), 9);
 
     for walk in walks {
         let stations: Vec<&str> = walk
