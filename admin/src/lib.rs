@@ -46,6 +46,7 @@ use std::{fmt, io};
 
 use axum::Router;
 use driver::NodeHandle;
+use process_hub_core::log;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

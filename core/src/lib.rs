@@ -91,6 +91,8 @@ pub mod internals;
 pub mod leave;
 pub mod links;
 #[doc(hidden)]
+pub mod log;
+#[doc(hidden)]
 pub mod log_backoff;
 mod membership;
 mod migration;

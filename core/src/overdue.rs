@@ -389,8 +389,8 @@ impl EffectTracker {
         *times += 1;
         match overdue.effect {
             _ if !times.is_power_of_two() => {}
-            Awaited::Persist => tracing::warn!(times = *times, "{overdue}"),
-            _ => tracing::info!(times = *times, "{overdue}"),
+            Awaited::Persist => crate::log::warn!(times = *times, "{overdue}"),
+            _ => crate::log::info!(times = *times, "{overdue}"),
         }
     }
 
@@ -401,7 +401,7 @@ impl EffectTracker {
                 |(due, hub, sequence): &mut (Time, HubId, u64)| *due < now || running(hubs, hub, *sequence).is_none();
             let Some((_, hub, sequence)) = self.stops.pop_front_if(is_settled) else { break };
             if let Some(id) = running(hubs, &hub, sequence).cloned() {
-                tracing::warn!(%hub, %id, sequence, "an instance was told to stop, and its end is overdue: the child cannot start again until the driver reports it");
+                crate::log::warn!(%hub, %id, sequence, "an instance was told to stop, and its end is overdue: the child cannot start again until the driver reports it");
                 if self.late_stops.len() < CHECKS_PER_STEP {
                     self.late_stops.push(OverdueStop { hub, id, sequence });
                 }

@@ -153,7 +153,7 @@ pub trait Child: Sized + Send + 'static {
         reason: EndReason,
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = ()> + Send {
-        tracing::warn!(watcher = %ctx.id(), %id, ?reason, "the end of a watched child is ignored: add `watch_ended`");
+        crate::log::warn!(watcher = %ctx.id(), %id, ?reason, "the end of a watched child is ignored: add `watch_ended`");
         async {}
     }
 

@@ -302,7 +302,7 @@ impl Layer {
     pub fn warn(&self, lasts: Duration, symptom: Symptom) {
         if self.vitals().should_log(self.now(), &symptom) {
             let Symptom { check, message: problem, remedy, .. } = &symptom;
-            tracing::warn!(hub = %self.0.id(), check, problem, remedy, "a health check fails");
+            crate::log::warn!(hub = %self.0.id(), check, problem, remedy, "a health check fails");
         }
         self.vitals().report(self.now(), lasts, symptom);
     }

@@ -112,6 +112,8 @@ mod wakeups;
 mod watch;
 mod witness;
 
+use process_hub_core::log;
+
 #[doc(hidden)]
 pub use crate::instance::progress::advance_coarse_clock;
 

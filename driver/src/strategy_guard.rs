@@ -82,7 +82,11 @@ impl<S: ?Sized> Guarded<S> {
     fn catch<T>(&self, question: &Question<'_>, ask: impl Fn(&S) -> T) -> Option<T> {
         let answer = catch_unwind(AssertUnwindSafe(|| ask(&self.strategy))).ok();
         if answer.is_none() {
-            tracing::error!(strategy = self.name, what = question.method, "a strategy panicked: its fallback is used");
+            crate::log::error!(
+                strategy = self.name,
+                what = question.method,
+                "a strategy panicked: its fallback is used"
+            );
             if let Some(witness) = &self.witness {
                 witness.strategy_panicked(question);
             }

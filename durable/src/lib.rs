@@ -80,6 +80,8 @@ pub mod testing;
 mod turn;
 mod wire;
 
+use process_hub_core::log;
+
 #[cfg(feature = "json")]
 #[doc(hidden)]
 pub use any_json::AnyJson;

@@ -87,7 +87,7 @@ impl Disk {
         let is_of_hub = |parts: &Vec<SavedPart>| parts.iter().all(|part| part.hub() == hub);
         let parts = read(files, (&children_name, cluster), files::read_children, is_of_hub, remedy)?;
         if let Some(by) = state.as_ref().map(|state| &state.by().node).filter(|by| *by != node) {
-            tracing::warn!(%hub, %by, "ignoring the hub's saved state, because a node of another name wrote it");
+            crate::log::warn!(%hub, %by, "ignoring the hub's saved state, because a node of another name wrote it");
         }
 
         Ok(Self {
@@ -138,7 +138,7 @@ impl Disk {
                 match files::write_state(&self.cluster, state) {
                     Ok(content) => self.state.set(*number, content),
                     Err(error) => {
-                        tracing::error!(hub = %self.hub, error = format!("{error}"), "the state is not saved")
+                        crate::log::error!(hub = %self.hub, error = format!("{error}"), "the state is not saved")
                     }
                 }
                 return None;
@@ -150,7 +150,7 @@ impl Disk {
                 return None;
             }
             Effect::Reply { id, reply } if self.restoring.contains(id) => {
-                tracing::error!(hub = %self.hub, ?reply, "the hub is not restored, so its children will not be saved");
+                crate::log::error!(hub = %self.hub, ?reply, "the hub is not restored, so its children will not be saved");
             }
             Effect::Reply { reply: Reply::Left(_), .. } => self.has_left = true,
             _ => {}
@@ -172,7 +172,7 @@ impl Disk {
             }
             Some(hub) => {
                 if let Err(error) = self.save(now, hub) {
-                    tracing::error!(hub = %self.hub, error = format!("{error}"), "the children are not saved");
+                    crate::log::error!(hub = %self.hub, error = format!("{error}"), "the children are not saved");
                 }
             }
         }

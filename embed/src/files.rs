@@ -91,7 +91,7 @@ impl Writer {
                 self.write = Some((*number, Write::begin(now, self.file)));
             }
             (Some(Due::LogHang), _) if self.trouble.happened(now).is_some() => {
-                tracing::error!(file = self.name, "a file is not saved: its disk hangs, or is too slow");
+                crate::log::error!(file = self.name, "a file is not saved: its disk hangs, or is too slow");
             }
             _ => {}
         }
@@ -111,13 +111,13 @@ impl Writer {
         if let Err(error) = files.outcome(file)? {
             write.fail(now);
             if let Some(times) = self.trouble.happened(now) {
-                tracing::error!(file, error = with_causes(&*error, MAX_LEN), times, "a file is not saved; retrying");
+                crate::log::error!(file, error = with_causes(&*error, MAX_LEN), times, "a file is not saved; retrying");
             }
             return None;
         }
 
         if self.trouble.over(now).is_some() {
-            tracing::info!(file, "the file is saved again");
+            crate::log::info!(file, "the file is saved again");
         }
 
         self.write = None;

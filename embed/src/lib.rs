@@ -116,6 +116,8 @@ mod sockets;
 mod termination;
 mod watches;
 
+use process_hub_core::log;
+
 pub use children::{Children, Instance, NoChildren};
 pub use disk::Disk;
 pub use embedded::Embedded;

@@ -115,6 +115,6 @@ impl Termination {
 
 fn log_ended_quorums(exit: &Exit) {
     for hub in exit.ended_quorums() {
-        tracing::error!(%hub, "left, and ended a quorum: the other nodes stop their children too");
+        crate::log::error!(%hub, "left, and ended a quorum: the other nodes stop their children too");
     }
 }

@@ -71,6 +71,8 @@ mod node;
 mod runtime;
 mod transport;
 
+use process_hub_core::log;
+
 pub use disk::data::{DataDir, DataDirError};
 pub use disk::record::RecordFiles;
 #[cfg(feature = "leave-on-signal")]

@@ -146,7 +146,7 @@ impl Grant {
         if let Some(problem) = problem
             && WARNINGS.is_due()
         {
-            tracing::warn!(principal = &*self.principal, kind, problem, "a grant may cover the wrong children");
+            crate::log::warn!(principal = &*self.principal, kind, problem, "a grant may cover the wrong children");
         }
 
         self.allowed
@@ -296,7 +296,7 @@ async fn run_check(check: &Check, token: &str) -> Result<Option<Grant>, ApiError
     let checked = timeout(CHECK_TIMEOUT, check(token.to_owned())).await;
     checked.unwrap_or_else(|late| Err(late.into())).map_err(|error| {
         if WARNINGS.is_due() {
-            tracing::warn!(error = driver::ChildError::from(&*error).as_str(), "the gateway cannot check tokens");
+            crate::log::warn!(error = driver::ChildError::from(&*error).as_str(), "the gateway cannot check tokens");
         }
         ApiError::unavailable("overloaded", "the token cannot be checked at the moment", "try again")
     })

@@ -85,7 +85,7 @@ fn with_principal<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableR
 
     child.clone().on_behalf_of(principal).unwrap_or_else(|error| {
         if WARNINGS.is_due() {
-            tracing::warn!(error = error.to_string(), "the gateway passes no principal to a handler");
+            crate::log::warn!(error = error.to_string(), "the gateway passes no principal to a handler");
         }
         child
     })
@@ -101,7 +101,7 @@ fn check_input_round_trip<D: Durable>(route: &str, input: &Input<D>) -> Result<(
     };
     let Some(distortion) = distortion else { return Ok(()) };
     if WARNINGS.is_due() {
-        tracing::warn!(kind = D::KIND, route, error = distortion.to_string(), "the gateway has refused a request");
+        crate::log::warn!(kind = D::KIND, route, error = distortion.to_string(), "the gateway has refused a request");
     }
 
     Err(match distortion {
@@ -158,7 +158,7 @@ impl Operation {
                 {
                     let remedy = "implement `HttpStatus` for the error; an `Endpoint` also needs `statuses`";
                     warning.call_once(|| {
-                        tracing::warn!(kind = D::KIND, route, remedy, "a route sends an error with status 200")
+                        crate::log::warn!(kind = D::KIND, route, remedy, "a route sends an error with status 200")
                     });
                 }
 

@@ -35,7 +35,7 @@ impl Connections {
         }
 
         if open >= self.max_open && close_one_idle(&mut queue) && self.warnings.is_due() {
-            tracing::warn!(
+            crate::log::warn!(
                 most = self.max_open,
                 "the gateway closes idle connections early: raise `limits.connections`"
             );

@@ -37,8 +37,8 @@ pub(super) fn failed(error: DurableError) -> ApiError {
     };
 
     match WARNINGS.is_due() {
-        true => tracing::warn!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
-        false => tracing::debug!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
+        true => crate::log::warn!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
+        false => crate::log::debug!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
     }
 
     answers::failed(error).reworded(message, hint)

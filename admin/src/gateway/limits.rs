@@ -137,7 +137,7 @@ impl Quota {
         };
 
         if self.warnings.is_due() {
-            tracing::warn!(principal = &**principal, error = refusal.to_string(), "the gateway refuses requests");
+            crate::log::warn!(principal = &**principal, error = refusal.to_string(), "the gateway refuses requests");
         }
 
         Err(refusal)

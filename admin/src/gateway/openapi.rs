@@ -143,7 +143,7 @@ fn warn_of_missing_schemas(route: &Route) {
     let schemas = [&signature.body, &signature.reply, &signature.error].into_iter().chain(fields);
     let types = Vec::from_iter(schemas.filter_map(|schema| schema.type_without_schema));
     if !types.is_empty() {
-        tracing::warn!(?route, ?types, "the OpenAPI document allows any JSON for these types: derive `JsonSchema`");
+        crate::log::warn!(?route, ?types, "the OpenAPI document allows any JSON for these types: derive `JsonSchema`");
     }
 }
 

@@ -191,7 +191,7 @@ impl Service {
             operation.unnamed_call_warnings.call_once(|| {
                 if self.calls.iter().filter(|kind| **kind == route.kind).count() > 1 {
                     let remedy = "name its calls with `allow_calls` or `allow_id_calls`";
-                    tracing::warn!(
+                    crate::log::warn!(
                         ?route,
                         remedy,
                         "a token for some ids may use every call of the kind, also future ones"

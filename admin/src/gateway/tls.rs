@@ -68,13 +68,13 @@ impl Tls {
 fn log(error: &io::Error, from: SocketAddr, warnings: &WarningThrottle) {
     // A balancer's check of the port connects and closes. Only errors of TLS itself are invalid data.
     if error.kind() == io::ErrorKind::InvalidData && warnings.is_due() {
-        tracing::warn!(
+        crate::log::warn!(
             %from,
             error = error.to_string(),
             "a TLS handshake with the gateway has failed: the client must speak TLS 1.2 or 1.3, and trust the certificate"
         );
     } else {
-        tracing::debug!(%from, error = error.to_string(), "a TLS handshake with the gateway has failed");
+        crate::log::debug!(%from, error = error.to_string(), "a TLS handshake with the gateway has failed");
     }
 }
 

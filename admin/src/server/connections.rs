@@ -109,7 +109,7 @@ async fn serve_connection(
 
     if let Some(handshake) = protocol.handshake {
         let Ok(Ok(encrypted)) = timeout(CLIENT_TIMEOUT, handshake(socket, visitor.address())).await else {
-            return tracing::debug!(target: LOG, "a client's TLS handshake has not been completed");
+            return crate::log::debug!(target: LOG, "a client's TLS handshake has not been completed");
         };
         socket = encrypted;
     }
@@ -164,9 +164,9 @@ async fn serve_connection(
     tokio::select! {
         biased;
         ended = served => if let Err(error) = ended {
-            tracing::debug!(target: LOG, error = error.to_string(), "an admin API connection timed out or was closed");
+            crate::log::debug!(target: LOG, error = error.to_string(), "an admin API connection timed out or was closed");
         },
-        () = client.disconnected() => tracing::debug!(target: LOG, "a client of the admin API has gone: its request is cancelled"),
+        () = client.disconnected() => crate::log::debug!(target: LOG, "a client of the admin API has gone: its request is cancelled"),
     }
 }
 
@@ -207,7 +207,7 @@ async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<Op
                 return (stream, lobby.enter(from).await);
             }
             Err(error) => {
-                tracing::debug!(target: LOG, error = error.to_string(), "a client of the admin API could not be accepted");
+                crate::log::debug!(target: LOG, error = error.to_string(), "a client of the admin API could not be accepted");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }

@@ -14,7 +14,7 @@ impl Calls {
         let total = before.saturating_add(count);
         let has_doubled = total.leading_zeros() < before.leading_zeros();
         if has_doubled && cause != DropCause::Ended {
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG,
                 hub = %step.hub, %id, cause = cause.name(), total,
                 "messages are dropped, because {cause}"

@@ -88,7 +88,7 @@ impl Hub {
     pub(super) fn warn_if_closed_unseen(&self, theirs: &Context, key: &Key, dot: Dot) {
         let Member { node, boot } = self.site.registry.origin_of(dot);
         if theirs.last_closed_boot(node) >= Some(*boot) && !self.site.registry.is_origin_closed(dot) {
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG,
                 hub = %self.site.config().id, child = %key.id, declared_by = %node,
                 "the child is dropped, because other nodes count the run of the node that declared it as over: that \
@@ -106,7 +106,7 @@ impl Hub {
         }
 
         if keys > limits::METADATA_KEYS {
-            tracing::warn!(
+            crate::log::warn!(
                 hub = %step.hub, child = %key.id, keys, limit = limits::METADATA_KEYS,
                 "the child's metadata has too many keys, so no change can raise their number: keep such data in the \
                  child's state"

@@ -20,7 +20,7 @@ impl Hub {
 
         let Some((live, known_as)) = self.site.registry.rename_origin(&former, &new) else { return };
         if former.boot == closed && !live.is_empty() {
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG,
                 hub = %self.site.config().id, children = live.len(),
                 "other nodes have forgotten this node and dropped the record of its starts, so it declares its children \

@@ -32,12 +32,12 @@ impl SearchLog {
         let (addr, why) = match cause {
             SearchReason::BrokenLink(addr) => (addr, "a node answers, but the link to it breaks"),
             SearchReason::LostMember(addr) => (addr, "a member was lost before this node had its registry"),
-            _ => return tracing::debug!(target: LOG, doubt = ?cause, "the search for the cluster goes on"),
+            _ => return crate::log::debug!(target: LOG, doubt = ?cause, "the search for the cluster goes on"),
         };
 
         if self.extension_backoff.happened(now).is_some() {
             let hint = "check that node, the network and any proxy in between";
-            tracing::warn!(target: LOG, %addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUNDING_HINT}");
+            crate::log::warn!(target: LOG, %addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUNDING_HINT}");
         }
     }
 
@@ -56,7 +56,7 @@ impl SearchLog {
                 NotReady::Rejected => format!("an earlier warning about this address has the cause; {FOUNDING_HINT}"),
                 _ => why.search_hint().unwrap_or_default().into(),
             };
-            tracing::warn!(target: LOG, %addr, reason = why.code(), "{NOT_READY}: {why}: {hint}");
+            crate::log::warn!(target: LOG, %addr, reason = why.code(), "{NOT_READY}: {why}: {hint}");
         }
     }
 }

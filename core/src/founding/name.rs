@@ -39,7 +39,7 @@ impl NameConflict {
         self.rejection_span = Some((first, now));
 
         if lately.is_none() {
-            tracing::warn!(target: LOG, %other, seconds = self.grace.as_secs(),
+            crate::log::warn!(target: LOG, %other, seconds = self.grace.as_secs(),
                 "another process has this node's name: this one ends unless the other does within these seconds");
         } else if now.since(first) >= self.grace {
             self.winner = Some(other);

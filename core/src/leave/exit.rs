@@ -262,14 +262,14 @@ impl Exit {
     }
 
     fn force(&mut self, now: Time, why: &str, hurries: bool) -> Action {
-        tracing::warn!(why, "the leave is forced");
+        crate::log::warn!(why, "the leave is forced");
         self.is_forced = true;
         self.enter(Stage::Leaving, Action::Force { deadline: self.forced_deadline(now), hurries })
     }
 
     /// Moves the deadline to the present. Unlike a shutdown, the deadline settles the account.
     fn cut_short(&mut self, why: &str) -> Action {
-        tracing::warn!(why, "leaving at once");
+        crate::log::warn!(why, "leaving at once");
         self.is_forced = true;
         self.enter(Stage::Leaving, Action::Force { deadline: Duration::ZERO, hurries: true })
     }
@@ -291,7 +291,7 @@ impl Exit {
 
         let timeout_name = self.terms.timeout_name;
         for last in all {
-            tracing::error!(
+            crate::log::error!(
                 hub = %last.hub, children = last.children,
                 "not leaving: {last}. The node keeps running for two thirds of {timeout_name}. Give the other nodes the \
                  same settings, or undo what keeps them from taking children; a second signal forces it to leave now"

@@ -150,7 +150,7 @@ impl Ledger {
                 "the leave has lost work: keep a node up that takes its children, and give the leave more time than \
                  the longest callback, start and transfer need"
             };
-            tracing::error!(%hub, children, states, casts, callbacks, tasks, "{text}");
+            crate::log::error!(%hub, children, states, casts, callbacks, tasks, "{text}");
         } else if self.unplaced > 0 {
             let why = if self.had_company {
                 "no other one took them"
@@ -163,9 +163,9 @@ impl Ledger {
                 ", so they must be started again"
             };
             let children = self.unplaced;
-            tracing::warn!(%hub, children, states, casts, callbacks, tasks, "children have ended with this node: {why}{next}");
+            crate::log::warn!(%hub, children, states, casts, callbacks, tasks, "children have ended with this node: {why}{next}");
         } else if !self.account.is_empty() {
-            tracing::warn!(%hub, states, casts, callbacks, tasks, "unfinished work has ended with this node");
+            crate::log::warn!(%hub, states, casts, callbacks, tasks, "unfinished work has ended with this node");
         }
     }
 }

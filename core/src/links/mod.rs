@@ -638,7 +638,7 @@ impl Links {
             return match error {
                 // The peer's log only refers the operator to this log.
                 OpenError::Handshake(why) if why.is_setting() => self.warn_of_rejection(&why.to_string()),
-                _ => tracing::debug!(%error, "an incoming connection was rejected"),
+                _ => crate::log::debug!(%error, "an incoming connection was rejected"),
             };
         };
 
@@ -698,13 +698,13 @@ impl Links {
 
     fn warn_of_rejection(&mut self, error: &str) {
         if let Some(times) = self.rejections.happened(self.now, self.config.addr(), error) {
-            tracing::warn!(error, times, "a connection was rejected");
+            crate::log::warn!(error, times, "a connection was rejected");
         }
     }
 
     fn warn(&mut self, addr: &Addr, problem: &str, error: &str) {
         if let Some(times) = self.failures.happened(self.now, addr, error) {
-            tracing::warn!(%addr, error, times, "{problem}");
+            crate::log::warn!(%addr, error, times, "{problem}");
         }
     }
 }

@@ -88,7 +88,7 @@ impl Stream {
                 drained |= queue.dequeue(CHUNK_BYTES, &mut messages);
                 for message in messages {
                     if let Err(error) = message.encode_frame(peer.version, &mut self.out) {
-                        tracing::error!(peer = %peer.member, %error, "a message could not be sent");
+                        crate::log::error!(peer = %peer.member, %error, "a message could not be sent");
                     }
                 }
             }

@@ -52,7 +52,7 @@ impl EndReasons {
             && let Some(lost) = site.quorum().lost_members().pop()
         {
             self.has_warned_of_idle = true;
-            tracing::warn!(
+            crate::log::warn!(
                 hub = %site.config().id, child = %child, lost = %lost.node,
                 "idle children are removed while a member is lost, so busy copies behind a partition will stop when \
                  the sides meet: give the hub a majority quorum, or forget the member if it is gone for good"

@@ -168,7 +168,7 @@ impl Node {
         let earlier = self.breaches.iter().position(|breach| breach.kind == kind);
         let times = earlier.map_or(0, |at| self.breaches[at].times) + 1;
         if times.is_power_of_two() {
-            tracing::warn!(times, "the driver breaks its contract: {text}");
+            crate::log::warn!(times, "the driver breaks its contract: {text}");
         }
 
         match earlier {

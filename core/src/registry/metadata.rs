@@ -112,7 +112,7 @@ impl VersionedMetadata {
         }
 
         if !removed.is_empty() {
-            tracing::warn!(
+            crate::log::warn!(
                 child = %child.id, keys = ?removed,
                 "concurrent changes together exceed the limit of a child's metadata, so these keys are removed: make \
                  room, and set the keys again"

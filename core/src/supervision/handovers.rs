@@ -71,7 +71,7 @@ impl Supervisor {
         for (key, to, reason) in step.failed_handovers.drain(..) {
             let reason = truncate_error(reason);
             if let Some(times) = self.failed_handovers.count_failure(step.now) {
-                tracing::warn!(hub = %step.hub, id = %key.id, %to, reason = reason.as_str(), times, "a handover has failed, and is tried again");
+                crate::log::warn!(hub = %step.hub, id = %key.id, %to, reason = reason.as_str(), times, "a handover has failed, and is tried again");
             }
             self.failed_handovers.reasons.note(&key, &to, reason);
         }

@@ -429,7 +429,7 @@ impl Pulls {
             .filter(|comparison| !comparison.is_parked && comparison.overdue_at() <= now);
         for comparison in overdue {
             if comparison.closes_gap && !comparison.is_retry {
-                tracing::warn!(
+                crate::log::warn!(
                     member = %comparison.peer,
                     "a node does not answer a comparison of the children; while that node is a member, starts and \
                      takeovers here may wait for its answer, so check its load and its link"

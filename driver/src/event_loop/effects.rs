@@ -129,7 +129,9 @@ impl Driver {
             }
             #[cfg(not(feature = "streams"))]
             Effect::Datagram { .. } => {}
-            other => tracing::error!(target: LOG, effect = ?other, "the driver does not know this effect of the core"),
+            other => {
+                crate::log::error!(target: LOG, effect = ?other, "the driver does not know this effect of the core")
+            }
         }
     }
 
@@ -445,7 +447,7 @@ impl Driver {
             (Some(Caller::Restore(_)), Reply::Restored(Ok(()))) => {}
             (Some(Caller::Restore(hub)), Reply::Restored(Err(error))) => self.restore_failed(hub, &error),
             (Some(Caller::Open(..) | Caller::Explain(..) | Caller::Restore(_)), _) | (None, _) => {
-                tracing::error!(target: LOG, request = id.0, "a reply matches no open request")
+                crate::log::error!(target: LOG, request = id.0, "a reply matches no open request")
             }
         }
     }
@@ -463,7 +465,7 @@ fn mirror_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) 
         let older = protocols.iter().filter(|(_, version)| **version < core.max_protocol());
         let names = older.map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(" ");
         let held_by = (!names.is_empty()).then_some(names);
-        tracing::info!(target: LOG, %hub, protocol, held_by, "the hub uses the highest protocol version that all its members speak");
+        crate::log::info!(target: LOG, %hub, protocol, held_by, "the hub uses the highest protocol version that all its members speak");
     }
     view.set_protocols(protocols);
 }

@@ -220,7 +220,7 @@ impl Driver {
     }
 
     async fn run(mut self, mut inbox: Inbox) {
-        tracing::info!(target: LOG, addr = %self.shared.advertised_addr, "node started");
+        crate::log::info!(target: LOG, addr = %self.shared.advertised_addr, "node started");
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
@@ -615,7 +615,7 @@ impl Driver {
 
         // Drop the recorder late, because its sink may block on the disk when dropped.
         self.recorder = None;
-        tracing::info!(target: LOG, "node ended");
+        crate::log::info!(target: LOG, "node ended");
 
         // Drop the inbox last: that wakes the callers that wait for the node to end.
         drop(inbox);

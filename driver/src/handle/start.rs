@@ -243,7 +243,7 @@ pub(super) fn log_failure(hub: &Hub, failure: &Failure, rollback: bool) {
         ChildFailure::Superseded if !rollback => "a concurrent start of the child has won",
         _ => "a child was not started",
     };
-    tracing::warn!(hub = %hub.id(), id = %failure.id, reason = failure.reason.to_string(), "{text}");
+    crate::log::warn!(hub = %hub.id(), id = %failure.id, reason = failure.reason.to_string(), "{text}");
 }
 
 impl IntoFuture for StartChildren {

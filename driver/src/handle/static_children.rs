@@ -46,7 +46,7 @@ impl FailedStarts {
 pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usize) -> Result<(), Closed> {
     hub.joined().await?;
     if hub.members().len() < min_nodes {
-        tracing::info!(hub = %hub.id(), min_nodes, "the static children wait for more nodes");
+        crate::log::info!(hub = %hub.id(), min_nodes, "the static children wait for more nodes");
     }
 
     wait_until(&hub, || hub.members().len() >= min_nodes).await?;
@@ -116,7 +116,7 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
 fn give_up_jobs(hub: &Hub, children: &[ChildSpec], failed: &mut FailedStarts) {
     for spec in children {
         if spec.restart != Restart::Permanent && failed.ids.remove(&spec.id) {
-            tracing::error!(hub = %hub.id(), id = %spec.id, "a static child is not retried, because it may have run on another node: start the child if it has not");
+            crate::log::error!(hub = %hub.id(), id = %spec.id, "a static child is not retried, because it may have run on another node: start the child if it has not");
         }
     }
 }

@@ -104,7 +104,7 @@ impl Queue {
         self.hub.shared().node.stats.hook_events_dropped.increment();
         report_skip(&self.hub, "the queue is full", "hook events are dropped, and children start unaltered");
         if !self.is_full.swap(true, Ordering::Relaxed) {
-            tracing::error!(
+            crate::log::error!(
                 hub = %self.hub.id(),
                 "handlers are too slow: {MAX_QUEUED} events wait; further ones are dropped, and children start unaltered"
             );
@@ -165,7 +165,7 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
             hub.shared().node.stats.hook_events_dropped.increment();
             report_unaltered(hub, &spec, handler, "earlier handlers were too slow");
             if !std::mem::replace(is_late, true) {
-                tracing::error!(hub = %hub.id(), "handlers are too slow: children start unaltered");
+                crate::log::error!(hub = %hub.id(), "handlers are too slow: children start unaltered");
             }
             break;
         }
@@ -244,6 +244,6 @@ fn report_skip(hub: &Hub, cause: &str, message: &str) {
 fn report(hub: &Hub, kind: HookKind, handler: &HookHandler, why: SmolStr) {
     let shared = hub.shared();
     shared.node.stats.hook_handlers_failed.increment();
-    tracing::error!(hub = %hub.id(), %kind, handler = handler.id.as_str(), why = why.to_string(), "a hook handler failed; the hub continues");
+    crate::log::error!(hub = %hub.id(), %kind, handler = handler.id.as_str(), why = why.to_string(), "a hook handler failed; the hub continues");
     shared.emit(|| HubEvent::HandlerFailed { kind, id: handler.id.clone(), why });
 }

@@ -193,7 +193,7 @@ fn warn_of_unnamed_timer<C: Child>(ctx: &Context<C>) {
     background.timers.narrate_unnamed();
 
     if background.timers.has_late_one_shot() && ctx.hub().shared().is_first_warning("unnamed_timer", C::KIND) {
-        tracing::warn!(
+        crate::log::warn!(
             hub = %ctx.hub().id(), id = %ctx.id(), kind = C::KIND,
             "a move has dropped a timer of `send_after` or `run_after`: use `set_timer`, in a hub with handover"
         );

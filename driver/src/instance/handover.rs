@@ -208,7 +208,7 @@ fn report_ignored_fields<C: Child>(ctx: &Context<C>, fields: &[String]) {
     let symptom = Symptom::new("fields_ignored", C::KIND, &problem, remedy);
     if hub.shared().is_first_warning("fields_ignored", C::KIND) {
         let problem = symptom.message.as_str();
-        tracing::warn!(hub = %hub.id(), problem, remedy, "a move has dropped fields that this release does not know");
+        crate::log::warn!(hub = %hub.id(), problem, remedy, "a move has dropped fields that this release does not know");
     }
     Layer::of(hub).vitals().report(ctx.now(), IGNORED_FIELDS_LAST, symptom);
 }

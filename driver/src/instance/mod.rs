@@ -495,7 +495,7 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
         Outcome::Done => Outcome::Ended(reason),
         // A panic in `stop` does not turn a requested stop into a failure: the child may be continuing elsewhere.
         Outcome::Ended(ExitReason::Error(error)) if is_requested => {
-            tracing::error!(hub = %ctx.hub().id(), id = %ctx.id(), error = error.to_string(), "a child panicked as it ended");
+            crate::log::error!(hub = %ctx.hub().id(), id = %ctx.id(), error = error.to_string(), "a child panicked as it ended");
             Outcome::Ended(reason)
         }
         ended => ended,

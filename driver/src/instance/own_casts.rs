@@ -56,7 +56,7 @@ impl OwnCasts {
         if is_doubled && ctx.hub().shared().is_first_warning("own_casts", C::KIND) {
             Narrator::of(ctx)
                 .note_on(Topic::Loss, format_args!("leaves a cast to itself, and `start` sends another: use a timer"));
-            tracing::warn!(
+            crate::log::warn!(
                 hub = %ctx.hub().id(), id = %ctx.id(), kind = C::KIND,
                 "a child's cast to itself goes to a successor whose `start` sends another, so a loop doubles: \
                  drive the loop with `set_timer` or `set_interval`"

@@ -54,7 +54,7 @@ impl Blocking {
 
     #[cold]
     fn warn_of_blocking(hub: &HubId, id: &ChildId, kind: &str, callback: Callback) {
-        tracing::warn!(
+        crate::log::warn!(
             %hub, %id, kind, ?callback,
             "a callback has kept its thread for a second or more: move blocking work to `spawn_blocking`"
         );

@@ -95,7 +95,7 @@ async fn retry<C: Child>(
 
         snapshot.retries += 1;
         report(&ctx, ChildEvent::StateTried { trial: Trial::Pending });
-        tracing::warn!(
+        crate::log::warn!(
             hub = %hub.id(), %id, error = error.as_str(), retry = snapshot.retries,
             "a successor has failed to begin serving, and starts again from its snapshot"
         );

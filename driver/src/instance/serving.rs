@@ -147,7 +147,7 @@ fn run<C: Child, T: Send + 'static>(
 pub(super) async fn begin<C: Child>(child: &mut C, ctx: &mut Context<C>) {
     let Some(cause) = ctx.next_serve_cause.take() else { return };
     if !has_begin_serving::<C>() && ctx.used_sources().is_some_and(|it| std::mem::take(&mut it.has_detached)) {
-        tracing::warn!(
+        crate::log::warn!(
             hub = %ctx.hub().id(), id = %ctx.id(),
             "a child resumes after an aborted move without its attached streams and tasks: attach them in `begin_serving`"
         );
@@ -192,7 +192,7 @@ pub(super) async fn drain<C: Child>(
     for task in std::iter::repeat_n(None, ctx.queued_results()).chain(finished) {
         if !has_keyed_results && ctx.now() >= until {
             let count = ctx.queued_results();
-            tracing::warn!(
+            crate::log::warn!(
                 hub = %ctx.hub().id(), id = %ctx.id(), count,
                 "the snapshot lacks results of tasks, because handling them takes too long: raise `state_query_timeout`"
             );
@@ -237,7 +237,7 @@ pub(super) fn report_dropped_results<C: Child>(ctx: &mut Context<C>) {
     let narrator = Narrator::of(ctx);
     let count = ctx.queued_results() + ctx.used_sources().map_or(0, |sources| sources.finished().count());
     if count > 0 {
-        tracing::debug!(hub = %ctx.hub().id(), id = %ctx.id(), count, "results of tasks are dropped, because their instance ends");
+        crate::log::debug!(hub = %ctx.hub().id(), id = %ctx.id(), count, "results of tasks are dropped, because their instance ends");
         narrator.note_on(Topic::Loss, format_args!("ends, and results of its tasks are dropped unhandled: {count}"));
     }
 

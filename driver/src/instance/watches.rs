@@ -111,7 +111,7 @@ impl<C: Child> Context<C> {
                 // The watcher ends with its hub, or runs in a unit test.
                 Err(MonitorError::UnknownHub(hub)) if hub == *own.id() => pending().await,
                 Err(error) => {
-                    tracing::warn!(hub = %name.0, id = %name.1, error = error.to_string(), "a watch is refused, and reports `Lost`");
+                    crate::log::warn!(hub = %name.0, id = %name.1, error = error.to_string(), "a watch is refused, and reports `Lost`");
                     own.shared().report(sequence, loss);
                     EndReason::Lost
                 }

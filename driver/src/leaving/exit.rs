@@ -50,7 +50,7 @@ pub(super) async fn leave(
     mut forced: Option<BoxFuture<&'static str>>,
 ) -> Result<(), SignalLeaveError> {
     let node = &options.node;
-    tracing::info!(target: LOG, why, "leaving: children move to other nodes, or end");
+    crate::log::info!(target: LOG, why, "leaving: children move to other nodes, or end");
 
     let terms = Terms {
         timeout: options.timeout,
@@ -97,10 +97,10 @@ pub(super) fn log_needed_time(options: &Options) {
     for (activity, needed) in ask_extensions(node, |extension, hub| extension.needed_deadline(hub)) {
         if options.has_custom_timeout && options.timeout < needed {
             let name = options.timeout_name;
-            tracing::warn!(target: LOG, activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
+            crate::log::warn!(target: LOG, activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
         } else if !options.has_custom_timeout {
             let grace = time_to_wait(needed) + options.timeout + options.delay;
-            tracing::info!(
+            crate::log::info!(
                 target: LOG,
                 activity,
                 ?grace,
@@ -200,22 +200,22 @@ async fn attempt(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
 fn conclude(node: &NodeHandle, ended_quorums: &[HubId]) -> Result<(), SignalLeaveError> {
     // Only an account proves that nothing was lost.
     let Some(account) = node.leave_account() else {
-        tracing::error!(target: LOG, "the node has ended before its leave was over");
+        crate::log::error!(target: LOG, "the node has ended before its leave was over");
         return Err(SignalLeaveError::of_ended(node));
     };
 
     if !ended_quorums.is_empty() {
         let hubs = names(ended_quorums);
         let children = account.children();
-        tracing::error!(target: LOG, hubs, children, "left, and ended a quorum: the other nodes stop their children too");
+        crate::log::error!(target: LOG, hubs, children, "left, and ended a quorum: the other nodes stop their children too");
         return Err(SignalLeaveError::QuorumEnded(ended_quorums.to_vec()));
     }
     if !account.is_failure() {
-        tracing::info!(target: LOG, "left");
+        crate::log::info!(target: LOG, "left");
         return Ok(());
     }
 
-    tracing::error!(target: LOG, "left with a loss: {account}");
+    crate::log::error!(target: LOG, "left with a loss: {account}");
     Err(match account.children() {
         0 => SignalLeaveError::CallbacksKilled(account.callbacks()),
         children => SignalLeaveError::ChildrenEnded(children),

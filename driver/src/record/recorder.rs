@@ -80,7 +80,7 @@ impl Recorder {
     /// Starts a record. Returns `None` if the sink rejects the initial state, without which the steps are useless.
     pub(crate) fn begin(sink: Sink, beginning: Beginning) -> Option<Self> {
         if sink.0.put(Piece::Beginning(Box::new(beginning))).is_err() {
-            tracing::warn!("nothing is recorded: there is no room for the beginning");
+            crate::log::warn!("nothing is recorded: there is no room for the beginning");
             return None;
         }
 
@@ -117,7 +117,7 @@ impl Recorder {
         if self.step_offset.take().is_none() {
             let refused = effects.len() == 1 && effects.iter().all(|effect| matches!(effect, Effect::Reply { .. }));
             if !refused {
-                tracing::warn!(
+                crate::log::warn!(
                     step = self.next_step,
                     "a request cannot be recorded, such as a hub with a custom strategy: later steps cannot be replayed"
                 );

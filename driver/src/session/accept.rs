@@ -109,15 +109,15 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     /// intervals.
     pub(crate) fn log_link_failure(&self, addr: &Addr, summary: &str, why: &str) {
         match self.count_failure(addr, why) {
-            Some(times) => tracing::warn!(%addr, why, times, "{summary}"),
-            None => tracing::debug!(%addr, why, "{summary}"),
+            Some(times) => crate::log::warn!(%addr, why, times, "{summary}"),
+            None => crate::log::debug!(%addr, why, "{summary}"),
         }
     }
 
     /// Like [`Self::log_link_failure`], for a rejection by either side. All nodes of another cluster fail for the same
     /// cause, so only one of their lines is a warning.
     pub(super) fn log_rejection(&self, addr: &Addr, summary: &str, why: &str) {
-        let Some(times) = self.count_failure(addr, why) else { return tracing::debug!(%addr, why, "{summary}") };
+        let Some(times) = self.count_failure(addr, why) else { return crate::log::debug!(%addr, why, "{summary}") };
         // A handshake's error may begin with the peer's name, which is no part of the cause.
         let cause = why
             .strip_prefix("node `")
@@ -132,16 +132,16 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             .happened(now, any, cause)
             .is_some()
         {
-            tracing::warn!(%addr, why, times, "{summary}");
+            crate::log::warn!(%addr, why, times, "{summary}");
         } else {
-            tracing::info!(%addr, why, times, "{summary}");
+            crate::log::info!(%addr, why, times, "{summary}");
         }
     }
 
     /// Logs that the two nodes have no protocol version in common, which no setting can fix.
     pub(crate) fn log_incompatible(&self, addr: &Addr, why: &HandshakeError) {
         if self.count_failure(addr, &why.to_string()).is_some() {
-            tracing::error!(%addr, why = why.to_string(), "a node there runs another version of the program: the two do not form one cluster");
+            crate::log::error!(%addr, why = why.to_string(), "a node there runs another version of the program: the two do not form one cluster");
         }
     }
 
@@ -229,7 +229,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
         if accepted.is_ok()
             && let Some(lasted) = trouble.over(links.now())
         {
-            tracing::info!(seconds = lasted.as_secs(), "connections are accepted again");
+            crate::log::info!(seconds = lasted.as_secs(), "connections are accepted again");
         }
 
         match accepted {
@@ -242,7 +242,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
                 Err(limit) => {
                     links.node.stats.strangers_refused.increment();
                     if let Some(times) = drops.happened(links.now()) {
-                        tracing::warn!(
+                        crate::log::warn!(
                             %peer, limit, times,
                             "too many new connections: some are dropped, and nodes among them dial again"
                         );
@@ -251,7 +251,7 @@ pub(crate) async fn accept<R: Runtime, T: Transport>(
             },
             Err(error) => {
                 if let Some(times) = trouble.happened(links.now()) {
-                    tracing::warn!(
+                    crate::log::warn!(
                         error = with_causes(&error, MAX_LEN),
                         times,
                         "connections cannot be accepted: other nodes may take this one for dead"
@@ -278,7 +278,7 @@ fn source(peer: &Peer) -> Addr {
 /// Handles a connection that closed without sending anything, as health checks do.
 fn handle_silent_close(peer: &Peer, ticket: &Ticket) {
     ticket.refund();
-    tracing::debug!(%peer, "an unauthenticated connection closed without sending anything");
+    crate::log::debug!(%peer, "an unauthenticated connection closed without sending anything");
 }
 
 /// Authenticates an incoming connection, then runs the link.
@@ -321,7 +321,7 @@ async fn authenticate<R: Runtime, T: Transport>(
         Some(Err(refusal)) => links.report_refusal(peer, ticket, refusal).await,
         None => {
             links.node.stats.handshakes_failed.increment();
-            tracing::debug!(%peer, "a connection took too long to authenticate");
+            crate::log::debug!(%peer, "a connection took too long to authenticate");
         }
     }
 
@@ -364,14 +364,14 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             self.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
             self.log_rejected(peer, &with_causes(&error, MAX_LEN));
         } else {
-            tracing::debug!(%peer, error = with_causes(&error, MAX_LEN), "an incoming stream could not be secured");
+            crate::log::debug!(%peer, error = with_causes(&error, MAX_LEN), "an incoming stream could not be secured");
         }
     }
 
     /// Reports a handshake that has made no link. Only some such handshakes are failures.
     async fn report_refusal(&self, peer: Peer, ticket: &Ticket, refusal: Refusal) {
         match refusal {
-            Refusal::NotKept => tracing::debug!(%peer, "a member keeps another link"),
+            Refusal::NotKept => crate::log::debug!(%peer, "a member keeps another link"),
             Refusal::Silent => handle_silent_close(&peer, ticket),
             Refusal::Open(OpenError::Handshake(HandshakeError::Myself)) => {}
             Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })) => {
@@ -397,7 +397,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
                 self.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
                 self.log_rejected(peer, &why.to_string());
             }
-            _ => tracing::debug!(%peer, why = failure.to_string(), "an unauthenticated connection was rejected"),
+            _ => crate::log::debug!(%peer, why = failure.to_string(), "an unauthenticated connection was rejected"),
         }
     }
 }

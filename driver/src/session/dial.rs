@@ -128,7 +128,7 @@ fn choose_addresses<R: Runtime, T: Transport>(
     // has links. Log it only if there are none.
     let is_alone = failure == NoLinkReason::Myself && strangers.is_empty() && !links.addresses.has_link();
     if is_alone && links.count_failure(addr, ONLY_SELF_TEXT).is_some() {
-        tracing::info!(%addr, "{ONLY_SELF_TEXT}");
+        crate::log::info!(%addr, "{ONLY_SELF_TEXT}");
     }
 
     (strangers, failure)
@@ -336,7 +336,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             _ => return,
         };
         if self.seeds.contains(addr) && !self.addresses.has_link() && self.count_failure(addr, why).is_some() {
-            tracing::info!(%addr, why, "no node is found at this address to join");
+            crate::log::info!(%addr, why, "no node is found at this address to join");
         }
     }
 
@@ -382,7 +382,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         }
 
         if let Some(times) = self.count_failure(&named, MEMBER_SILENT_TEXT) {
-            tracing::info!(addr = %named, times, "{MEMBER_SILENT_TEXT}");
+            crate::log::info!(addr = %named, times, "{MEMBER_SILENT_TEXT}");
         }
     }
 
@@ -415,7 +415,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     async fn report_failed(&self, addr: &Addr, reason: NoLinkReason) {
-        tracing::debug!(%addr, ?reason, "a dial gave no link");
+        crate::log::debug!(%addr, ?reason, "a dial gave no link");
         let _ = self.events.send(SessionEvent::DialFailed { addr: addr.clone(), reason }).await;
     }
 }

@@ -34,7 +34,7 @@ impl Credentials {
     /// Uses the first cookie in `options` as the current one, and the second as the previous one.
     pub(crate) fn new(options: &NodeOptions, member: &Member, advertises: &Addr) -> Result<Self, StartNodeError> {
         for complaint in cookie_warnings(&options.cookies) {
-            tracing::warn!("{complaint}");
+            crate::log::warn!("{complaint}");
         }
 
         let mut cookies = options.cookies.iter().cloned();

@@ -277,7 +277,7 @@ impl<R: Runtime> Link<R> {
                 // The core keeps resending a message that cannot be encoded, so limit the log rate.
                 Err(error) => {
                     if let Some(times) = unsent.happened(self.runtime.now()) {
-                        tracing::error!(peer = %self.member, error = error.to_string(), times, "a message could not be sent");
+                        crate::log::error!(peer = %self.member, error = error.to_string(), times, "a message could not be sent");
                     }
                 }
             }

@@ -146,7 +146,7 @@ impl<C: Child> Context<C> {
                     has_warned = true;
                     let expected = type_name::<P::Event>();
                     let error = error.to_string();
-                    tracing::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
+                    crate::log::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
                     Update::Gap
                 }
                 _ => Update::Gap,
@@ -232,7 +232,7 @@ impl<C: Child> Context<C> {
     fn lose_subscription(&mut self, key: &Key, remedy: &str) {
         let (_, publisher) = key;
         Narrator::of(self).note_on(Topic::Loss, format_args!("loses its subscription to {publisher}: {remedy}"));
-        tracing::warn!(
+        crate::log::warn!(
             hub = %self.hub().id(), id = %self.id(), publisher = %publisher,
             "a subscription has ended with its child's move: {remedy}"
         );

@@ -98,7 +98,7 @@ pub(super) fn send(hub: &Hub, from: u64, to: &Address, body: Body) {
 pub(crate) fn receive(hub: &Hub, from: NodeId, payload: &Bytes) {
     match codec::decode(payload) {
         Ok(datagram) => handle(hub, from, datagram),
-        Err(error) => tracing::debug!(hub = %hub.id(), %from, error = error.to_string(), "a datagram is unreadable"),
+        Err(error) => crate::log::debug!(hub = %hub.id(), %from, error = error.to_string(), "a datagram is unreadable"),
     }
 }
 

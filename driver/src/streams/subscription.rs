@@ -211,7 +211,7 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
             let id = &self.child;
             let expected = type_name::<E>();
             let error = error.to_string();
-            tracing::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
+            crate::log::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
         }
     }
 }

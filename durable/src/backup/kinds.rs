@@ -82,7 +82,7 @@ impl Archive {
         let prefix = space(&self.hub, "");
         let spaces = self.ask(self.store.spaces(&prefix)).await?;
         if spaces.is_none() && control.mark() < Mark::Six {
-            tracing::warn!(
+            crate::log::warn!(
                 hub = self.hub,
                 "the store cannot list its kinds until all nodes speak protocol 6, so a copy lacks those that no node has"
             );

@@ -107,7 +107,7 @@ impl Durables {
         if purpose == Maintenance::Moved {
             match self.finish_attempts().await {
                 Err(error) if error.kind() == ErrorKind::Overloaded => {
-                    tracing::warn!(hub = %node.layer.hub().id(), "the move begins while activities run, so they may run again");
+                    crate::log::warn!(hub = %node.layer.hub().id(), "the move begins while activities run, so they may run again");
                 }
                 finished => finished?,
             }

@@ -67,7 +67,7 @@ impl Durables {
 
         let hub = node.layer.hub().id();
         let limits = node.state.host.settings().overrides(activity);
-        tracing::info!(%hub, activity, ?limits, "an operator has changed the limits of an activity");
+        crate::log::info!(%hub, activity, ?limits, "an operator has changed the limits of an activity");
         Ok(())
     }
 

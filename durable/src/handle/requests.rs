@@ -83,7 +83,7 @@ impl Durables {
         if is_found {
             let hub = node.layer.hub().id();
             let request = pending.name.as_str();
-            tracing::warn!(%hub, kind, id, request, fails, "an operator has ended a request");
+            crate::log::warn!(%hub, kind, id, request, fails, "an operator has ended a request");
         }
 
         Ok(is_found)

@@ -92,7 +92,7 @@ impl Probing {
                 Err(error) if self.rows.is_none() => {
                     let hub = node.layer.hub().id();
                     let text = error.to_string();
-                    tracing::warn!(target: LOG, %hub, error = text, "the store has no table for rows, so keys can fill a child's record");
+                    crate::log::warn!(target: LOG, %hub, error = text, "the store has no table for rows, so keys can fill a child's record");
                     self.rows = Some(Err(error));
                 }
                 prepared => self.rows = Some(prepared),
@@ -212,7 +212,7 @@ impl Probing {
             if older != self.older || step != self.awaited_step {
                 let protocol = next.protocol();
                 let held_by = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
-                tracing::info!(target: LOG, %hub, protocol, held_by, "durable children get the features of this protocol once these nodes {step}");
+                crate::log::info!(target: LOG, %hub, protocol, held_by, "durable children get the features of this protocol once these nodes {step}");
                 self.older = older;
                 self.awaited_step = step;
             }
@@ -233,15 +233,15 @@ impl Probing {
         self.warned = sort;
 
         match warning {
-            Some(Warning::ClockAhead(by)) => tracing::warn!(
+            Some(Warning::ClockAhead(by)) => crate::log::warn!(
                 target: LOG,
                 %hub, by_s = by.as_secs(),
                 "this node's clock is ahead of the store's, so keys expire late: unless all nodes were down, check the clocks"
             ),
             Some(Warning::ClockBehind(by)) => {
-                tracing::warn!(target: LOG, %hub, by_s = by.as_secs(), "this node's clock is behind the store's: check the clocks");
+                crate::log::warn!(target: LOG, %hub, by_s = by.as_secs(), "this node's clock is behind the store's: check the clocks");
             }
-            Some(Warning::Stranger(writer)) => tracing::warn!(
+            Some(Warning::Stranger(writer)) => crate::log::warn!(
                 target: LOG,
                 %hub, writer,
                 "a node outside this hub uses its store: mend the partition, or give each cluster its own name and store"

@@ -226,12 +226,12 @@ impl Relaying {
             InboxChange::Fail { number, parked: true, error, .. } => {
                 report_inbox(node, "inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
                 if let Some(times) = node.state.reporter.inbox_parked(now) {
-                    tracing::error!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox is parked");
+                    crate::log::error!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox is parked");
                 }
             }
             InboxChange::Fail { number, error, .. } => {
                 if let Some(times) = node.state.reporter.inbox_failed(now) {
-                    tracing::warn!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox has failed, and the child's later messages wait for its retry");
+                    crate::log::warn!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox has failed, and the child's later messages wait for its retry");
                 }
             }
             _ => {

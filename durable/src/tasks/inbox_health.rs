@@ -105,14 +105,14 @@ fn report_schema(node: &DurableLayer, found: Inspection, last: &mut Inspection) 
         if *sql != last.sql {
             // A field would be escaped, and could not be pasted.
             let sql = sql.replace(char::is_control, " ");
-            tracing::warn!(target: LOG, "{flaw}; an administrator must run: {sql}");
+            crate::log::warn!(target: LOG, "{flaw}; an administrator must run: {sql}");
         }
     }
 
     if let Some(senders) = senders {
         report_unless_down(node, senders.clone());
         if last.senders.is_none() {
-            tracing::warn!(target: LOG, %hub, problem = senders.message, remedy = senders.remedy, "too many roles may be able to send");
+            crate::log::warn!(target: LOG, %hub, problem = senders.message, remedy = senders.remedy, "too many roles may be able to send");
         }
     }
     *last = found;
@@ -127,7 +127,7 @@ pub(super) fn report_refused_relay(node: &DurableLayer, error: &StoreError, is_l
         .split_once("; an administrator")
         .map_or(text.clone(), |(problem, _)| format!("{problem})"));
     if !is_logged {
-        tracing::warn!(target: LOG, %hub, error, "this node takes no messages from the inbox");
+        crate::log::warn!(target: LOG, %hub, error, "this node takes no messages from the inbox");
     }
 
     let problem = format!("the node takes no messages from the inbox: {error}");

@@ -92,17 +92,17 @@ pub(super) async fn offer(node: &DurableLayer, is_offered: &mut bool) {
     let labels = kinds.map(|(_, name)| label(identity, name)).collect::<Labels>();
     match (node.layer.offer_labels(labels, offers).await, maintenance) {
         (Ok(()), _) if offers => {
-            tracing::info!(target: LOG, hub = %hub.id(), store = %identity, "this node hosts durable children")
+            crate::log::info!(target: LOG, hub = %hub.id(), store = %identity, "this node hosts durable children")
         }
         (Ok(()), Some(reason)) => {
-            tracing::info!(target: LOG, hub = %hub.id(), ?reason, "the hub is in maintenance, so this node hosts no durable children")
+            crate::log::info!(target: LOG, hub = %hub.id(), ?reason, "the hub is in maintenance, so this node hosts no durable children")
         }
         (Ok(()), None) => {
-            tracing::warn!(target: LOG, hub = %hub.id(), "the store keeps failing, so this node gives its durable children to others")
+            crate::log::warn!(target: LOG, hub = %hub.id(), "the store keeps failing, so this node gives its durable children to others")
         }
         (Err(error), _) => {
             if hub.readiness() != Err(NotReady::Leaving) {
-                tracing::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node cannot offer to host durable children");
+                crate::log::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node cannot offer to host durable children");
             }
             return;
         }
@@ -121,10 +121,10 @@ async fn probe_store(node: DurableLayer) {
 
         match failure {
             Some(error) if trouble.happened(node.layer.now()).is_some() => {
-                tracing::warn!(target: LOG, hub = %hub.id(), error, "this node cannot use its store, and keeps trying");
+                crate::log::warn!(target: LOG, hub = %hub.id(), error, "this node cannot use its store, and keeps trying");
             }
             None if trouble.over(node.layer.now()).is_some() => {
-                tracing::info!(target: LOG, hub = %hub.id(), "the store answers again")
+                crate::log::info!(target: LOG, hub = %hub.id(), "the store answers again")
             }
             _ => {}
         }
@@ -174,7 +174,7 @@ async fn keep_shards(node: DurableLayer) {
         if let Some(error) = refusal.as_ref()
             && trouble.happened(node.layer.now()).is_some()
         {
-            tracing::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
+            crate::log::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
         }
 
         let may_declare = refusal.is_none() && !has_moved && !hub.is_locked();

@@ -69,7 +69,7 @@ pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), 
             |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < STORE_IDLE_SINCE);
         let Some(awaited) = busy.iter().find(|node| !is_older(node)) else {
             for node in &busy {
-                tracing::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");
+                crate::log::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");
             }
             return Ok(());
         };

@@ -141,7 +141,7 @@ impl Reindexer {
             let place = pass.after.as_ref().map_or("its end".to_owned(), |id| format!("`{id}`"));
             self.report_progress(&format!("has reached {place}; children indexed: {written}"));
             if pass.after.is_none() {
-                tracing::info!(target: LOG, hub = %hub.id(), kind = name, written, failed, "a reindex has ended");
+                crate::log::info!(target: LOG, hub = %hub.id(), kind = name, written, failed, "a reindex has ended");
                 return Some(Ok(std::mem::take(pass)));
             }
         }

@@ -140,7 +140,7 @@ impl Setup {
             .map(|it| it.policy)
             .filter(|it| it.limits.concurrency == Some(1));
         for policy in one_at_a_time {
-            tracing::warn!(hub = %config.id, activity = policy.name, "a `CONCURRENCY` of 1 is no lock: each node runs one attempt");
+            crate::log::warn!(hub = %config.id, activity = policy.name, "a `CONCURRENCY` of 1 is no lock: each node runs one attempt");
         }
 
         let has_index = store.rows().is_some_and(|rows| rows.index().is_some());

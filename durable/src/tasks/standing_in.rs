@@ -42,9 +42,9 @@ pub(super) async fn keep_stand_ins(node: DurableLayer) {
 
         match (had_any, node.state.stand_ins.count()) {
             (false, shards @ 1..) => {
-                tracing::info!(target: LOG, hub = %hub.id(), shards, "this node stands in for shards that cannot serve")
+                crate::log::info!(target: LOG, hub = %hub.id(), shards, "this node stands in for shards that cannot serve")
             }
-            (true, 0) => tracing::info!(target: LOG, hub = %hub.id(), "this node no longer stands in for shards"),
+            (true, 0) => crate::log::info!(target: LOG, hub = %hub.id(), "this node no longer stands in for shards"),
             _ => {}
         }
 
@@ -138,7 +138,7 @@ pub(super) async fn watch_contact(node: DurableLayer) {
             if offered.is_ok() {
                 is_announced = is_lost;
                 if is_lost {
-                    tracing::warn!(target: LOG, hub = %hub.id(), "this node has lost its store: nodes that reach it stand in");
+                    crate::log::warn!(target: LOG, hub = %hub.id(), "this node has lost its store: nodes that reach it stand in");
                 }
             }
         }

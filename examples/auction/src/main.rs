@@ -14,7 +14,10 @@ const PAUSE: Duration = Duration::from_millis(300);
 
 #[tokio::main]
 async fn main() -> Result<(), BoxError> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .log_internal_errors(false)
+        .init();
 
     let args: Vec<String> = std::env::args().collect();
     let [_, name, listen, join @ ..] = &args[..] else {

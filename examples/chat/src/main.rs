@@ -32,7 +32,10 @@ const MAX_MESSAGE: usize = 2_048;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    tracing_subscriber::fmt().with_env_filter("warn").init();
+    tracing_subscriber::fmt()
+        .with_env_filter("warn")
+        .log_internal_errors(false)
+        .init();
 
     let base: u16 = match std::env::var("CHAT_PORT") {
         Ok(port) => port.parse().context("CHAT_PORT is no port")?,

@@ -9,7 +9,10 @@ const DEVICES: usize = 12;
 
 #[tokio::main]
 async fn main() -> Result<(), pollers::BoxError> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init();
+    tracing_subscriber::fmt()
+        .with_writer(std::io::stderr)
+        .log_internal_errors(false)
+        .init();
 
     let args: Vec<String> = std::env::args().collect();
     let [_, name, site, listen, join @ ..] = &args[..] else {

@@ -57,7 +57,10 @@ async fn serve(node: NodeHandle) -> Result<(), Box<dyn Error>> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     // The node reports slips and losses in its log.
-    tracing_subscriber::fmt().with_env_filter("warn").init();
+    tracing_subscriber::fmt()
+        .with_env_filter("warn")
+        .log_internal_errors(false)
+        .init();
 
     // The arguments are the node's name, its port, and the addresses of other nodes.
     let mut args = std::env::args().skip(1);

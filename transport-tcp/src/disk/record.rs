@@ -132,9 +132,9 @@ impl Writer {
 
             match &written {
                 Err(error) if !failing => {
-                    tracing::error!(target: LOG, dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
+                    crate::log::error!(target: LOG, dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
                 }
-                Ok(()) if failing => tracing::info!(target: LOG, dir = ?self.dir, "the node is recorded again"),
+                Ok(()) if failing => crate::log::info!(target: LOG, dir = ?self.dir, "the node is recorded again"),
                 _ => {}
             }
             failing = written.is_err();
@@ -164,7 +164,7 @@ impl Writer {
                 self.rotate();
             }
             Piece::Gap { first, count } => {
-                tracing::warn!(target: LOG, first, count, "steps of the node are missing in its record: the disk is too slow");
+                crate::log::warn!(target: LOG, first, count, "steps of the node are missing in its record: the disk is too slow");
                 let Some(record) = &mut self.record else { return Ok(()) };
                 record.write_steps(&self.dir, first, count, |file| file.gap(first, count))?;
             }
@@ -211,7 +211,7 @@ impl Writer {
                 io::ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
             }) {
-                tracing::warn!(target: LOG, file = ?path, error = error.to_string(), "an old file of the node's record cannot be deleted");
+                crate::log::warn!(target: LOG, file = ?path, error = error.to_string(), "an old file of the node's record cannot be deleted");
             }
             sum -= size;
         }

@@ -23,7 +23,7 @@ pub(crate) async fn report_while_unhandled(node: NodeHandle) {
     {
         for hub in node.hubs().iter().filter(|hub| hub.members().len() > 1) {
             if !std::mem::replace(&mut is_logged, true) {
-                tracing::warn!(target: LOG, "{PROBLEM}: {REMEDY}");
+                crate::log::warn!(target: LOG, "{PROBLEM}: {REMEDY}");
             }
 
             let layer = Layer::of(hub);

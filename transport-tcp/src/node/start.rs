@@ -110,7 +110,7 @@ impl NodeBuilder {
             .unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
 
         if options.cookies.is_empty() {
-            tracing::warn!(target: LOG, "no cookie was given: using the public development cookie, on loopback only");
+            crate::log::warn!(target: LOG, "no cookie was given: using the public development cookie, on loopback only");
             let public = Cookie::new(DEVELOPMENT_COOKIE).map_err(|error| StartError::Node(error.into()))?;
             options.cookies.push(public);
         }
@@ -156,7 +156,7 @@ impl NodeBuilder {
 fn warn_of_one_worker() {
     let runtime = Handle::current();
     if runtime.runtime_flavor() == RuntimeFlavor::MultiThread && runtime.metrics().num_workers() == 1 {
-        tracing::warn!(
+        crate::log::warn!(
             target: LOG,
             "tokio has one worker, so one blocking callback stalls this node: set `worker_threads = 2`, or TOKIO_WORKER_THREADS=2"
         );

@@ -42,7 +42,7 @@ impl Watchdog {
         };
 
         if let Err(error) = std::thread::Builder::new().name("hub-watchdog".into()).spawn(watch) {
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG,
                 error = error.to_string(),
                 "the watchdog's thread cannot start, so one blocking callback can stall this node: raise the limit on threads"

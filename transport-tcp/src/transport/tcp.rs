@@ -44,7 +44,7 @@ impl Transport for Tcp {
     async fn listen(&self, addr: &Addr) -> io::Result<TcpIncoming> {
         let incoming = TcpIncoming::bind(addr).await?;
         if !incoming.socket.local_addr()?.ip().to_canonical().is_loopback() {
-            tracing::warn!(target: LOG, addr = %incoming.local, "other machines can reach this address, and its links have no TLS: use TLS unless the network is encrypted");
+            crate::log::warn!(target: LOG, addr = %incoming.local, "other machines can reach this address, and its links have no TLS: use TLS unless the network is encrypted");
         }
         Ok(incoming)
     }

@@ -23,7 +23,7 @@ impl BlockedInstances {
         hub.shared().node.stats.children_blocked.increment();
         let blocked = self.0.len() + 1;
         if blocked <= MAX_LOGGED || blocked.is_power_of_two() {
-            tracing::error!(
+            crate::log::error!(
                 target: LOG,
                 hub = %hub.id(), %id, sequence, blocked,
                 "a child blocks its thread, or the runtime is overloaded: it has not ended in time, and {}. Move blocking work to a thread of its own",
@@ -37,7 +37,7 @@ impl BlockedInstances {
     pub(super) fn ended(&mut self, hub: &Hub, sequence: u64) {
         let Some(id) = self.0.remove(&sequence) else { return };
         if self.0.len() < MAX_LOGGED {
-            tracing::info!(target: LOG, hub = %hub.id(), %id, sequence, "a blocked child has ended");
+            crate::log::info!(target: LOG, hub = %hub.id(), %id, sequence, "a blocked child has ended");
         }
     }
 

@@ -159,7 +159,7 @@ impl HubInstances {
             let Some((kind, _)) = shared.kinds.at(position).filter(|(_, kind)| kind.has_handover()) else { continue };
             names.push(kind.as_str());
             if self.inspection.unused_handover_logged.insert(position) {
-                tracing::warn!(hub = %self.hub.id(), %kind, "the hub never calls this kind's `prepare_handover`, so its children lose their states when they move: {HANDOVER_HINT}");
+                crate::log::warn!(hub = %self.hub.id(), %kind, "the hub never calls this kind's `prepare_handover`, so its children lose their states when they move: {HANDOVER_HINT}");
             }
         }
 

@@ -27,7 +27,7 @@ impl Driver {
 
         let error = SelfWait { id };
         if shared.is_first_warning("self_wait", kind.as_str()) {
-            tracing::warn!(target: LOG, %hub, id = %error.id, "{error}");
+            crate::log::warn!(target: LOG, %hub, id = %error.id, "{error}");
         }
         Some(error)
     }

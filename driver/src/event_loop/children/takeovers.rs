@@ -98,7 +98,7 @@ impl Takeovers {
     pub(super) fn delay_start(&mut self, job: Job, node: NodeId, delay: Duration) -> Option<Job> {
         let Some(loss) = self.lost.get_mut(&node) else { return Some(job) };
         if !std::mem::replace(&mut loss.is_logged, true) {
-            tracing::info!(target: LOG, hub = %job.hub.id(), %node, ?delay, "children wait for their lost node before they start here");
+            crate::log::info!(target: LOG, hub = %job.hub.id(), %node, ?delay, "children wait for their lost node before they start here");
         }
 
         let until = loss.at + delay;

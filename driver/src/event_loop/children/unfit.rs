@@ -48,7 +48,7 @@ impl Driver {
         if spec.requires.is_empty()
             && let Some(times) = self.unreadable_spec_backoff.happened(now)
         {
-            tracing::warn!(target: LOG, %hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
+            crate::log::warn!(target: LOG, %hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
         }
 
         self.follow_ups

@@ -184,7 +184,7 @@ impl Saver {
             let Some(hub) = node.hub(id) else { continue };
             while !kept.try_flush(hub, &self.store, runtime.now()) {
                 if runtime.now() >= until {
-                    tracing::error!(target: LOG, hub = %id, "the last changes are not saved, for the disk is too slow, full or lost: if all nodes end now, they come back without these");
+                    crate::log::error!(target: LOG, hub = %id, "the last changes are not saved, for the disk is too slow, full or lost: if all nodes end now, they come back without these");
                     break;
                 }
                 runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
@@ -259,7 +259,7 @@ impl HubSaveState {
         if outcome != Outcome::Pending {
             self.stalled_since = None;
             if outcome == Outcome::Written && std::mem::take(&mut self.hang_logged) {
-                tracing::info!(target: LOG, %hub, "the hub is saved again");
+                crate::log::info!(target: LOG, %hub, "the hub is saved again");
             }
             return;
         }
@@ -274,7 +274,7 @@ impl HubSaveState {
             under_way.started_at = now;
         }
         if !std::mem::replace(&mut self.hang_logged, true) {
-            tracing::error!(target: LOG, %hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
+            crate::log::error!(target: LOG, %hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
         }
     }
 

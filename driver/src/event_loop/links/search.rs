@@ -31,7 +31,7 @@ impl Driver {
             && !self.stopping
         {
             let failure = NodeFailure::NameTaken { node: self.shared.member.node.clone(), addr: addr.clone() };
-            tracing::error!(target: LOG, "{failure}");
+            crate::log::error!(target: LOG, "{failure}");
             let _ = self.shared.failure.set(failure);
             self.stopping = true;
         }

@@ -66,7 +66,7 @@ impl Driver {
         };
 
         if shared.is_first_warning(check, kind.as_str()) {
-            tracing::warn!(target: LOG, %hub, %id, %kind, "{message}: {remedy}");
+            crate::log::warn!(target: LOG, %hub, %id, %kind, "{message}: {remedy}");
         }
         let symptom = Symptom::new(check, kind.as_str(), &message, remedy);
         shared.timing.vitals.report(now, FINDING_TTL, symptom);

@@ -61,7 +61,7 @@ impl Driver {
 
         for ((hub, peer), mut trouble) in former {
             if trouble.over(now).is_some() {
-                tracing::info!(target: LOG, %hub, %peer, "the node's settings of this hub no longer conflict");
+                crate::log::info!(target: LOG, %hub, %peer, "the node's settings of this hub no longer conflict");
             }
         }
     }
@@ -79,7 +79,7 @@ impl Driver {
 
             let mut log_at = former.remove(hub).unwrap_or(Some(now + OPENING_TIME));
             if log_at.take_if(|at| *at <= now).is_some() {
-                tracing::warn!(
+                crate::log::warn!(
                     target: LOG,
                     %hub, %peer,
                     "no other node runs this hub, so its children cannot move: unless that is meant, compare the hub's name on the nodes"
@@ -93,7 +93,7 @@ impl Driver {
 fn log(hub: &HubId, mismatch: &Mismatch) {
     let peer = &mismatch.member;
     let settings: Vec<&str> = mismatch.fields.iter().map(|(name, ..)| name.as_str()).collect();
-    tracing::error!(
+    crate::log::error!(
         target: LOG,
         %hub, %peer, settings = settings.join(" "),
         "the nodes do not share this hub, and neither takes over the other's children: {}. One of them lacks a custom strategy, or speaks an older protocol version: restart it with the settings of the other",

@@ -130,12 +130,14 @@ impl LogBackoffs {
         let is_restarting = back_off.is_none() && matches!(lock, Lock::Restarting(_));
         if is_restarting && lasted < longest_restart_wait(core.config()) {
             if log.waits.happened(now).is_some() {
-                tracing::info!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy());
+                crate::log::info!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy());
             }
         } else if log.warnings.happened(now).is_some() {
             match back_off {
-                Some(why) => tracing::warn!(target: LOG, %hub, cause, "{why}"),
-                None => tracing::warn!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy()),
+                Some(why) => crate::log::warn!(target: LOG, %hub, cause, "{why}"),
+                None => {
+                    crate::log::warn!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy())
+                }
             }
         }
     }
@@ -146,7 +148,7 @@ impl LogBackoffs {
             return;
         };
         if self.leave.get_or_insert_default().happened(now).is_some() {
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG,
                 hub = %needed.hub,
                 "the node waits to leave, and keeps serving: {needed}; {}",
@@ -166,7 +168,7 @@ impl LogBackoffs {
         };
         let (since, trouble) = self.no_target.get_or_insert_with(|| (now, Trouble::default()));
         if now.since(*since) >= NO_TARGET_GRACE && trouble.happened(now).is_some() {
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG,
                 hub = %last.hub,
                 "the leave waits for another node, and the children keep serving: {last}; let a node take children, or \
@@ -178,7 +180,7 @@ impl LogBackoffs {
     fn log_history(&mut self, now: Time, core: &Hub) {
         match core.crowded() {
             Some(crowded) if self.history.happened(now).is_some() => {
-                tracing::warn!(target: LOG, hub = %core.config().id, "the hub remembers many nodes: {crowded}");
+                crate::log::warn!(target: LOG, hub = %core.config().id, "the hub remembers many nodes: {crowded}");
             }
             Some(_) => {}
             None => self.history = Trouble::default(),

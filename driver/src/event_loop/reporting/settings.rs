@@ -61,14 +61,14 @@ impl SettingsMonitor {
             (steering.paused, "rebalancing is still paused in the hub, until `resume`"),
         ];
         for (_, text) in decisions.into_iter().filter(|(holds, _)| *holds) {
-            tracing::warn!(target: LOG, %hub, "{text}");
+            crate::log::warn!(target: LOG, %hub, "{text}");
         }
 
         let (weight, labels) = &self.configured;
         let lasting = || me.labels.iter().filter(|label| !self.offered_labels.contains(*label));
         if me.weight != *weight || !lasting().eq(labels.iter()) {
             let labels = lasting().map(SmolStr::as_str).collect::<Vec<_>>().join(" ");
-            tracing::warn!(target: LOG, %hub, weight = me.weight, labels, "an operator's weight or labels override this node's configuration");
+            crate::log::warn!(target: LOG, %hub, weight = me.weight, labels, "an operator's weight or labels override this node's configuration");
         }
     }
 
@@ -88,7 +88,7 @@ impl SettingsMonitor {
             ". This node has no data directory to keep the order"
         };
 
-        tracing::warn!(
+        crate::log::warn!(
             target: LOG,
             %hub,
             "an operator's order overrides this node's configuration ({text}): configure the nodes alike, or withdraw \
@@ -118,7 +118,7 @@ impl Driver {
             {
                 let mut trouble = former.remove(hub).unwrap_or_default();
                 if core.readiness().is_ok() && trouble.happened(now).is_some() {
-                    tracing::warn!(target: LOG, %hub, "this node's settings wait ({}), because {why}", describe(fields));
+                    crate::log::warn!(target: LOG, %hub, "this node's settings wait ({}), because {why}", describe(fields));
                 }
                 self.settings_monitor.waiting.insert(hub.clone(), trouble);
             }

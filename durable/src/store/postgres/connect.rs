@@ -56,11 +56,11 @@ impl Connector {
         match tokio::task::spawn_blocking(move || latest().map(|text| Settings::new(&text))).await {
             Ok(Some(Ok(settings))) => {
                 if settings.connections != self.settings().connections {
-                    tracing::warn!("`pool_max_conns` has changed, which takes effect when the node restarts");
+                    crate::log::warn!("`pool_max_conns` has changed, which takes effect when the node restarts");
                 }
                 *self.settings.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings)
             }
-            Ok(Some(Err(error))) => tracing::warn!(error = error.detail, "the store keeps its previous settings"),
+            Ok(Some(Err(error))) => crate::log::warn!(error = error.detail, "the store keeps its previous settings"),
             Ok(None) | Err(_) => {}
         }
     }

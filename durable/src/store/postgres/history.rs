@@ -80,7 +80,7 @@ impl History {
         let error = StoreError::new(StoreTrouble::Rewound, detail);
         // One failover can affect thousands of children.
         if self.loss.as_ref().is_none_or(|(at, _)| at.elapsed() > Duration::from_secs(60)) {
-            tracing::error!(error = error.to_string(), "acknowledged calls have been undone");
+            crate::log::error!(error = error.to_string(), "acknowledged calls have been undone");
             self.loss = Some((Instant::now(), error));
         }
     }

@@ -73,7 +73,9 @@ impl Postgres {
             encoding if is_new => {
                 return Err(self.unfit(format!("its encoding {encoding} cannot hold every id; create it with UTF8")));
             }
-            encoding => tracing::warn!(store, encoding, "calls fail for ids that the database's encoding cannot hold"),
+            encoding => {
+                crate::log::warn!(store, encoding, "calls fail for ids that the database's encoding cannot hold")
+            }
         }
 
         Ok(())

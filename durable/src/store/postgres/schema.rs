@@ -122,8 +122,8 @@ impl Postgres {
         let is_new = lacks_tables && needs(&before, "send");
         for Repair { name, flaw, .. } in before.iter().filter(|it| !is_new && !needs(&left, it.name)) {
             match *name {
-                "tables" | "public" => tracing::warn!(flaw, "this node has mended the store's schema"),
-                _ => tracing::info!(flaw, "this node has mended the store's schema"),
+                "tables" | "public" => crate::log::warn!(flaw, "this node has mended the store's schema"),
+                _ => crate::log::info!(flaw, "this node has mended the store's schema"),
             }
         }
 

@@ -150,7 +150,7 @@ fn passwords(path: &Path) -> String {
         Err(error) => error.to_string(),
     };
 
-    tracing::warn!(?path, problem, "the store ignores its password file");
+    crate::log::warn!(?path, problem, "the store ignores its password file");
     String::new()
 }
 

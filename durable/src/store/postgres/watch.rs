@@ -104,7 +104,7 @@ impl Postgres {
             .iter()
             .filter(|risk| !known.iter().any(|it| it.message == risk.message))
         {
-            tracing::warn!(store, problem = risk.message, remedy = risk.remedy, "the store may be unsafe");
+            crate::log::warn!(store, problem = risk.message, remedy = risk.remedy, "the store may be unsafe");
         }
     }
 

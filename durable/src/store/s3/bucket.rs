@@ -98,7 +98,7 @@ impl Bucket {
             Ok(written) => {
                 // A bucket whose versioning is suspended calls each version "null".
                 if written.version.is_some_and(|id| id != "null") && !self.is_versioned.swap(true, Ordering::Relaxed) {
-                    tracing::warn!(
+                    crate::log::warn!(
                         store = self.name,
                         "the bucket keeps and bills an old version for each call: turn versioning off, or let old versions expire"
                     );

@@ -129,7 +129,7 @@ impl Reporter {
             Note::AlarmFailed(name, error) => {
                 meters.count(Count::AlarmFailures);
                 if let Some(times) = self.times(Problem::Alarm, now) {
-                    tracing::warn!(target: LOG, %hub, kind, id, alarm = name.as_str(), error, times, "an alarm has failed, and will fire again");
+                    crate::log::warn!(target: LOG, %hub, kind, id, alarm = name.as_str(), error, times, "an alarm has failed, and will fire again");
                 }
             }
             Note::Retries(_, _, ..REPEATEDLY, _) => {}
@@ -162,7 +162,7 @@ impl Reporter {
                 }
 
                 if let Some(times) = self.times(Problem::Record, now) {
-                    tracing::error!(target: LOG, %hub, kind, id, error, times, "a durable child cannot be loaded");
+                    crate::log::error!(target: LOG, %hub, kind, id, error, times, "a durable child cannot be loaded");
                 }
             }
             Note::NearlyFull(problem) => {
@@ -173,7 +173,7 @@ impl Reporter {
                 report("record_nearly_full", RECORD_LASTS, &format!("is more than half full: {part}"), remedy);
 
                 if let Some(times) = self.times(Problem::NearlyFull, now) {
-                    tracing::warn!(target: LOG, %hub, kind, id, problem, times, "the record of a durable child is more than half full");
+                    crate::log::warn!(target: LOG, %hub, kind, id, problem, times, "the record of a durable child is more than half full");
                 }
             }
             Note::KeyReused(key) => {
@@ -185,7 +185,7 @@ impl Reporter {
 
                 if let Some(times) = self.times(Problem::KeyReused, now) {
                     let key = key.as_str();
-                    tracing::warn!(target: LOG, %hub, kind, id, key, times, "a key was reused for another message, which was not handled");
+                    crate::log::warn!(target: LOG, %hub, kind, id, key, times, "a key was reused for another message, which was not handled");
                 }
             }
             Note::Undelivered(to, error) => {
@@ -193,7 +193,7 @@ impl Reporter {
                 if let Some(times) = self.times(Problem::Send, now) {
                     let to_kind = to.kind.as_str();
                     let to_id = to.id.as_str();
-                    tracing::warn!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message has not taken effect, and will be sent again");
+                    crate::log::warn!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message has not taken effect, and will be sent again");
                 }
             }
             Note::Parked(to, error) => {
@@ -201,7 +201,7 @@ impl Reporter {
                 if let Some(times) = self.times(Problem::Parked, now) {
                     let to_kind = to.kind.as_str();
                     let to_id = to.id.as_str();
-                    tracing::error!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
+                    crate::log::error!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
                 }
             }
             Note::Rejected => meters.count(Count::Rejected),
@@ -214,7 +214,7 @@ impl Reporter {
                 report("messages_dropped", RECORD_LASTS, &format!("has dropped a message, because {cause}"), remedy);
 
                 if let Some(times) = self.times(Problem::Dropped, now) {
-                    tracing::error!(target: LOG, %hub, kind, id, cause, times, "a rejected message is dropped");
+                    crate::log::error!(target: LOG, %hub, kind, id, cause, times, "a rejected message is dropped");
                 }
             }
             Note::Request(name, mishap, error) => {
@@ -245,17 +245,17 @@ impl Reporter {
                 }
 
                 if let Some(times) = lock(&self.mishaps)[*mishap as usize].happened(now) {
-                    tracing::warn!(target: LOG, %hub, kind, id, request = name.as_str(), error, times, "{text}");
+                    crate::log::warn!(target: LOG, %hub, kind, id, request = name.as_str(), error, times, "{text}");
                 }
             }
             Note::RolledBack(cause) => {
                 if let Some(times) = self.times(Problem::RolledBack, now) {
-                    tracing::warn!(target: LOG, %hub, kind, id, cause, times, "a turn without a caller was rolled back, and is not repeated");
+                    crate::log::warn!(target: LOG, %hub, kind, id, cause, times, "a turn without a caller was rolled back, and is not repeated");
                 }
             }
             Note::ReportFailed(error) => {
                 if let Some(times) = self.times(Problem::Report, now) {
-                    tracing::warn!(target: LOG, %hub, kind, id, error, times, "a child has failed to handle its parked message");
+                    crate::log::warn!(target: LOG, %hub, kind, id, error, times, "a child has failed to handle its parked message");
                 }
             }
         }
@@ -273,7 +273,7 @@ impl Reporter {
         let Some(error) = error else { return };
         self.store_failed(now, "reads", error);
         if let Some(times) = self.times(Problem::Read, now) {
-            tracing::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a read from the store has failed");
+            crate::log::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a read from the store has failed");
         }
     }
 
@@ -284,7 +284,7 @@ impl Reporter {
                 self.meters[address.kind].count(Count::WriteFailures);
                 self.store_failed(now, "writes", error);
                 if let Some(times) = self.times(Problem::Write, now) {
-                    tracing::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a write to the store has failed");
+                    crate::log::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a write to the store has failed");
                 }
             }
         }
@@ -329,7 +329,7 @@ impl Reporter {
             let kind = self.names[address.kind];
             let id = address.id.as_str();
             let cause = misfit_cause(problem);
-            tracing::warn!(target: LOG, %hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
+            crate::log::warn!(target: LOG, %hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
         }
 
         let text = format!("{problem}; the child's node probably runs another release: try again after the rollout");
@@ -350,7 +350,7 @@ impl Reporter {
         //   [its release does not know](../durable/recipe-state.md)
         vitals.report(now, ERASED_LASTS, Symptom::new("values_erased", kind, &problem, remedy));
         if let Some(times) = lock(erased).happened(now) {
-            tracing::warn!(target: LOG, %hub, kind, id, part, times, remedy, "a turn erases a value that this release does not know");
+            crate::log::warn!(target: LOG, %hub, kind, id, part, times, remedy, "a turn erases a value that this release does not know");
         }
     }
 

@@ -224,7 +224,7 @@ impl Sockets for Tcp {
                 Err(error) => {
                     self.accept_at = Some(now + ACCEPT_RETRY_DELAY);
                     if let Some(times) = self.accept_trouble.happened(Time::ZERO + self.bound_at.elapsed()) {
-                        tracing::warn!(error = error.to_string(), times, "no connection can be accepted; retrying");
+                        crate::log::warn!(error = error.to_string(), times, "no connection can be accepted; retrying");
                     }
                     return;
                 }

@@ -137,12 +137,12 @@ impl Credentials {
             match read {
                 Ok(read) => {
                     *loaded = read;
-                    tracing::info!(target: LOG, "the files for TLS were reloaded");
+                    crate::log::info!(target: LOG, "the files for TLS were reloaded");
                 }
                 Err(error) => {
                     let complaint = error.to_string();
                     if loaded.logged_error != complaint {
-                        tracing::warn!(
+                        crate::log::warn!(
                             target: LOG,
                             error = error.to_string(),
                             "the files for TLS have changed and cannot be used: keeping the previous ones"
@@ -175,7 +175,7 @@ impl Credentials {
 
         loaded.warned_at = Some(now);
         let path = self.files.certificate.display();
-        tracing::warn!(target: LOG, "the certificate in {path} {when}: replace it, no restart is needed");
+        crate::log::warn!(target: LOG, "the certificate in {path} {when}: replace it, no restart is needed");
     }
 }
 

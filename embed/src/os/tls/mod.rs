@@ -163,6 +163,6 @@ fn count_unanswered(dials: &mut BTreeMap<Addr, u64>, addr: &str) {
     let times = dials.entry(addr.into()).or_default();
     *times += 1;
     if *times >= MIN_UNANSWERED_DIALS && times.is_power_of_two() {
-        tracing::warn!(addr, times, "the other side keeps closing during TLS: all nodes must use TLS, or none");
+        crate::log::warn!(addr, times, "the other side keeps closing during TLS: all nodes must use TLS, or none");
     }
 }

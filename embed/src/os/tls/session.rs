@@ -60,7 +60,7 @@ impl Session {
             if self.dialled.is_some() || error.downcast_ref().is_some_and(is_rejection) {
                 report(SocketEvent::Untrusted(self.link, &why));
             } else {
-                tracing::debug!(why, "an incoming connection was closed");
+                crate::log::debug!(why, "an incoming connection was closed");
                 report(SocketEvent::Closed(self.link));
             }
         }

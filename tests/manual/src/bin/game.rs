@@ -32,7 +32,9 @@ async fn play(node: NodeHandle) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    tracing_subscriber::fmt().with_writer(std::io::stderr).init(); // the node reports slips and losses here
+    // The node reports slips and losses here. By default, this subscriber panics once its terminal has closed.
+    let log = tracing_subscriber::fmt().with_writer(std::io::stderr);
+    log.log_internal_errors(false).init();
 
     let args: Vec<String> = std::env::args().collect();
     let [_, name, listen, join] = &args[..] else {

@@ -335,10 +335,10 @@ impl Writer {
         let dir = &self.dir;
         if let Some(error) = error {
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
-                tracing::error!(target: LOG, ?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
+                crate::log::error!(target: LOG, ?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
             }
         } else if is_saved && let Some(lasted) = self.log_backoffs.get_mut(hub).and_then(|trouble| trouble.over(now)) {
-            tracing::info!(target: LOG, ?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
+            crate::log::info!(target: LOG, ?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
         }
     }
 

@@ -134,7 +134,7 @@ fn write_last_node_file(dir: &Path, hub: &HubId, seeds: Option<&str>) {
         None => fs::remove_file(&path),
     };
     if let Err(error) = written {
-        tracing::warn!(
+        crate::log::warn!(
             target: LOG,
             ?path,
             error = error.to_string(),

@@ -159,7 +159,7 @@ async fn await_balancers<E>(
         return Ok(());
     }
 
-    tracing::info!(target: LOG, ?delay, "stopping: the probes fail, and load balancers get time to switch");
+    crate::log::info!(target: LOG, ?delay, "stopping: the probes fail, and load balancers get time to switch");
     let keep_serving = async {
         service.ended().await;
         std::future::pending().await
@@ -167,7 +167,7 @@ async fn await_balancers<E>(
     tokio::select! {
         biased;
         why = signals.urgent() => {
-            tracing::warn!(target: LOG, why, "the service is dropped at a second signal, so requests may fail");
+            crate::log::warn!(target: LOG, why, "the service is dropped at a second signal, so requests may fail");
             Err(Hurried)
         }
         () = sleep(delay) => Ok(()),
@@ -191,7 +191,7 @@ async fn await_open_requests<E>(
         _ = signals.urgent() => "a second signal has arrived",
         () = sleep(grace) => "it has not returned within its `service_grace`; let it return at `node.stop_signal()`",
     };
-    tracing::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
+    crate::log::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
 }
 
 /// Without a log, a forgotten `handover` loses states without a word.

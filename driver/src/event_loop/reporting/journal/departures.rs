@@ -42,11 +42,11 @@ impl Departures {
 
             // A leaving member that still had instances has not finished its leave.
             if phase != Phase::Ready && children == 0 {
-                tracing::info!(target: LOG, %hub, %node, nodes, "a node has left the hub");
+                crate::log::info!(target: LOG, %hub, %node, nodes, "a node has left the hub");
                 continue;
             }
 
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG, %hub, %node, nodes, children,
                 "the hub has lost a node, which has crashed, stalled or been cut off: its children restart on other \
                  nodes, without the states that only that node had"

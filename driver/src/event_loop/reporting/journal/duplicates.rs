@@ -45,7 +45,7 @@ impl Duplicates {
 
     pub(super) fn log(&mut self, hub: &HubId) {
         let Self { count, last: Some((id, also_on)) } = std::mem::take(self) else { return };
-        tracing::warn!(
+        crate::log::warn!(
             target: LOG,
             %hub,
             children = count,

@@ -53,14 +53,14 @@ impl FailingChildren {
         if spec.is_none() {
             // The hub has removed the child. A waiting caller receives the error, so log only unawaited starts.
             if self.unawaited_starts.remove(child) {
-                tracing::warn!(target: LOG, hub = %id, id = %child, reason, "a child could not be started, and was removed");
+                crate::log::warn!(target: LOG, hub = %id, id = %child, reason, "a child could not be started, and was removed");
             }
             return;
         }
 
         if self.children.len() >= MAX_LOGGED && !self.children.contains_key(child) {
             if let Some(times) = self.overflow_backoff.happened(now) {
-                tracing::warn!(target: LOG, hub = %id, id = %child, reason, times, "more children fail; this is the last of them");
+                crate::log::warn!(target: LOG, hub = %id, id = %child, reason, times, "more children fail; this is the last of them");
             }
             return;
         }
@@ -72,9 +72,9 @@ impl FailingChildren {
         let Some(times) = failure.log_backoff.happened(now) else { return };
         let kind = spec.map_or("", |spec| spec.kind.as_str());
         if had_started {
-            tracing::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child has failed");
+            crate::log::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child has failed");
         } else {
-            tracing::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child cannot be started");
+            crate::log::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child cannot be started");
         }
     }
 
@@ -109,7 +109,7 @@ impl FailingChildren {
 impl Failure {
     fn log_recovery(&mut self, now: Time, hub: &HubId, child: &ChildId, node: &NodeId) {
         if let Some(lasted) = self.log_backoff.over(now) {
-            tracing::info!(target: LOG, %hub, id = %child, %node, seconds = seconds(lasted), "the child runs again");
+            crate::log::info!(target: LOG, %hub, id = %child, %node, seconds = seconds(lasted), "the child runs again");
         }
     }
 }

@@ -74,7 +74,7 @@ impl MoveBatch {
         let took = self.last_move_at.since(self.started_at);
         let with_state = self.with_state;
         let seconds = seconds(took);
-        tracing::info!(target: LOG, %hub, came, from, went, to, others, with_state, seconds, "children have moved");
+        crate::log::info!(target: LOG, %hub, came, from, went, to, others, with_state, seconds, "children have moved");
         Some(took)
     }
 }

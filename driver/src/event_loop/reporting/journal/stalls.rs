@@ -43,7 +43,7 @@ impl Stalls {
         self.longest = self.longest.max(late);
 
         if let Some(times) = self.log_backoff.happened(now) {
-            tracing::warn!(
+            crate::log::warn!(
                 target: LOG,
                 seconds = seconds(late),
                 times,
