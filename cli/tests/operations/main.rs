@@ -15,6 +15,8 @@ mod api_limits;
 mod balancers;
 #[cfg(feature = "linearizability-tests")]
 mod durable_load;
+#[cfg(target_os = "linux")]
+mod ends;
 mod host;
 mod joining;
 mod lasting;
