@@ -75,7 +75,13 @@ impl Termination {
         match core::mem::replace(&mut self.stage, Stage::Over) {
             Stage::Requested { timeout } => {
                 let timeout_name = "the timeout of `terminate`";
-                let terms = Terms { timeout, timeout_name, delay: Duration::ZERO, finishes_work: false };
+                let terms = Terms {
+                    timeout,
+                    spent: Duration::ZERO,
+                    timeout_name,
+                    delay: Duration::ZERO,
+                    finishes_work: false,
+                };
                 Some(Exit::begin(now, terms, false))
             }
             Stage::Sleeping(mut exit, until) if until <= now => {

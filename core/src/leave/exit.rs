@@ -28,6 +28,8 @@ const MAX_OVERRUN: Duration = Duration::from_secs(2);
 pub struct Terms {
     /// How long the leave may take.
     pub timeout: Duration,
+    /// The part of the timeout that has passed already, as in a service's grace.
+    pub spent: Duration,
     /// The timeout's name in log lines.
     pub timeout_name: &'static str,
     /// How long load balancers need to switch. This time adds to the timeout.
@@ -105,6 +107,8 @@ enum Stage {
     Delaying,
     FinishingWork,
     Leaving,
+    /// Looks which quorums a forced leave will end.
+    Forcing,
     /// Undoes the preparation, and then waits this long.
     Retreating(Duration),
     /// Looks how far the leave is, after a signal of this name.
@@ -157,7 +161,10 @@ impl Exit {
             Event::Announced { is_polled } => self.announced(now, is_polled),
             Event::Stayed(why) => self.refused(now, why),
             Event::Signal(name) => self.signalled(name),
-            Event::Forced(why) => self.force(now, why, false),
+            Event::Forced(why) => {
+                self.note_forced(why);
+                self.enter(Stage::Forcing, Action::Look)
+            }
         }
     }
 
@@ -177,16 +184,13 @@ impl Exit {
     }
 
     fn looked(&mut self, now: Time, situation: Situation) -> Action {
-        if let Stage::Signalled(name) = self.stage {
-            return self.hurry(now, name, situation);
-        }
-
-        if situation.has_taker() {
-            self.enter(Stage::Announcing, Action::Announce)
-        } else {
+        match self.stage {
+            Stage::Signalled(name) => self.hurry(now, name, situation),
+            Stage::Forcing => self.force(now, situation.needed_by, false),
+            _ if situation.has_taker() => self.enter(Stage::Announcing, Action::Announce),
             // The node stays ready while it runs children that no other node could take. The attempt names the reason,
             // or lets the node go if all nodes are stopping.
-            self.try_leave(now)
+            _ => self.try_leave(now),
         }
     }
 
@@ -203,7 +207,7 @@ impl Exit {
 
     fn balancers_switched(&mut self, now: Time) -> Action {
         if self.is_forced {
-            return self.enter(Stage::Leaving, Action::Force { deadline: self.forced_deadline(now), hurries: false });
+            return self.enter(Stage::Forcing, Action::Look);
         }
         if self.terms.finishes_work {
             self.paused_at = Some(now);
@@ -220,24 +224,29 @@ impl Exit {
     fn refused(&mut self, now: Time, why: Stayed) -> Action {
         match why {
             // The attempt has waited for the quorum already.
-            Stayed::Quorum(needed) => self.ended_quorums = needed.into_iter().map(|needed| needed.hub).collect(),
-            Stayed::LastCopies(last) => {
-                let time_to_wait = self.remaining(now).saturating_sub(time_to_move(self.terms.timeout));
-                let wait = time_to_wait.min(RETRY_INTERVAL);
-
-                // A node that has just started is no obstacle yet.
-                let awaits_joiner = now.since(self.began) < JOIN_GRACE && last.iter().any(may_join);
-                if wait.is_zero() || !awaits_joiner {
-                    self.log_obstacle_once(&last);
-                }
-
-                if !wait.is_zero() {
-                    return self.enter(Stage::Retreating(wait), Action::Undo);
-                }
+            Stayed::Quorum(needed) => {
+                self.note_timeout();
+                self.force(now, needed.into_iter().map(|needed| needed.hub).collect(), false)
             }
+            Stayed::LastCopies(last) => self.await_taker(now, &last),
+        }
+    }
+
+    /// Tries again soon, or forces the leave once only the children's time remains.
+    fn await_taker(&mut self, now: Time, last: &[LastCopies]) -> Action {
+        let time_to_wait = self.remaining(now).saturating_sub(time_to_move(self.terms.timeout));
+        if time_to_wait.is_zero() {
+            self.log_obstacle_once(last);
+            self.note_timeout();
+            return self.enter(Stage::Forcing, Action::Look);
         }
 
-        self.force(now, &alloc::format!("{} allows no longer wait", self.terms.timeout_name), false)
+        // A node that has just started is no obstacle yet.
+        let awaits_joiner = now.since(self.began) < JOIN_GRACE && last.iter().any(may_join);
+        if !awaits_joiner {
+            self.log_obstacle_once(last);
+        }
+        self.enter(Stage::Retreating(time_to_wait.min(RETRY_INTERVAL)), Action::Undo)
     }
 
     fn signalled(&mut self, name: &'static str) -> Action {
@@ -257,13 +266,21 @@ impl Exit {
             return self.cut_short(signal);
         }
 
-        self.ended_quorums = situation.needed_by;
-        self.force(now, signal, true)
+        self.note_forced(signal);
+        self.force(now, situation.needed_by, true)
     }
 
-    fn force(&mut self, now: Time, why: &str, hurries: bool) -> Action {
+    fn note_timeout(&mut self) {
+        self.note_forced(&alloc::format!("{} allows no longer wait", self.terms.timeout_name));
+    }
+
+    fn note_forced(&mut self, why: &str) {
         crate::log::warn!(why, "the leave is forced");
         self.is_forced = true;
+    }
+
+    fn force(&mut self, now: Time, needed_by: Vec<HubId>, hurries: bool) -> Action {
+        self.ended_quorums = needed_by;
         self.enter(Stage::Leaving, Action::Force { deadline: self.forced_deadline(now), hurries })
     }
 
@@ -275,7 +292,7 @@ impl Exit {
     }
 
     fn remaining(&self, now: Time) -> Duration {
-        self.terms.timeout.saturating_sub(now.since(self.began))
+        self.terms.timeout.saturating_sub(self.terms.spent + now.since(self.began))
     }
 
     /// Waiting for activities and then for a quorum can use up part of the children's time.

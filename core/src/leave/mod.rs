@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | prepare | `exit` | for a process that must end: when to announce the leave, to try again, or to force it |
 //! | | `drain` | for an operator: when to drain, to leave, or to stay |
+//! | | the driver's `handle/departure.rs` | only waits for the activities of durable children, unless no node would take over |
 //! | wait for a turn | `node/attempts.rs` | whether the quorum and the children can do without the node |
 //! | | `peers/departure.rs` | whether one hub's quorum needs the node, and the order of nodes that leave together |
 //! | move | `node/leave.rs` | when a hub has left, and what happens at the deadline |

@@ -54,6 +54,7 @@ pub(super) async fn leave(
 
     let terms = Terms {
         timeout: options.timeout,
+        spent: options.spent,
         timeout_name: options.timeout_name,
         delay: options.delay,
         finishes_work: !options.has_custom_timeout,
@@ -67,6 +68,7 @@ pub(super) async fn leave(
             forced = None;
         }
 
+        // An action that is over wins against an interruption.
         let event = match unless(preparations.carry_out(action), interruption(signals, &mut forced)).await {
             Ok(interruption) => interruption,
             Err(Some(answer)) => answer,

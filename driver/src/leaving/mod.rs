@@ -109,6 +109,8 @@ struct Options {
     timeout: Duration,
     /// Whether the program has set the timeout, which then includes the wait for running attempts.
     has_custom_timeout: bool,
+    /// The part of the timeout that has passed before the leave.
+    spent: Duration,
     /// The timeout's name in log lines.
     timeout_name: &'static str,
     delay: Duration,
@@ -122,6 +124,7 @@ impl Options {
             node: node.clone(),
             timeout: Duration::from_secs(15),
             has_custom_timeout: false,
+            spent: Duration::ZERO,
             timeout_name: "the leave's timeout",
             delay: Duration::from_secs(2),
             readiness_probes: None,
@@ -185,18 +188,21 @@ impl Signals {
         }
     }
 
-    /// Leaves for the reason `why`, without waiting for a first signal. Only for `process-hub-tcp`.
+    /// Leaves for the reason `why`, without waiting for a first signal. `spent` counts towards a `timeout` that is given.
+    /// Only for `process-hub-tcp`.
     #[doc(hidden)]
     pub async fn leave_now(
         &mut self,
         node: &NodeHandle,
         why: &'static str,
         timeout: Option<Duration>,
+        spent: Duration,
     ) -> Result<(), SignalLeaveError> {
         let mut options = Options::new(node);
         if let Some(timeout) = timeout {
             options.timeout = timeout;
             options.has_custom_timeout = true;
+            options.spent = spent;
         }
 
         exit::log_needed_time(&options);

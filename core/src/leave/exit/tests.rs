@@ -10,6 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(15);
 const TERMS: Terms = Terms {
     timeout: TIMEOUT,
+    spent: Duration::ZERO,
     timeout_name: "t",
     delay: Duration::from_secs(2),
     finishes_work: true,
@@ -119,8 +120,27 @@ fn without_a_taker_the_node_stays_ready_for_two_thirds() {
         (0, Event::Done, Action::Sleep(SECOND)),
         (10, Event::Done, Action::Look),
         (10, no_taker(), try_leave(5)),
-        (10, children_refuse(), Action::Force { deadline: 5 * SECOND, hurries: false }),
+        (10, children_refuse(), Action::Look),
+        (10, no_taker(), Action::Force { deadline: 5 * SECOND, hurries: false }),
     ]);
+}
+
+#[test]
+fn a_service_that_has_used_up_two_thirds_leaves_no_time_to_wait_for_a_taker() {
+    let script = vec![
+        (0, no_taker(), try_leave(5)),
+        (0, children_refuse(), Action::Look),
+        (0, no_taker(), Action::Force { deadline: 5 * SECOND, hurries: false }),
+    ];
+    check_under(Terms { spent: 10 * SECOND, ..TERMS }, script);
+}
+
+#[test]
+fn a_leave_that_is_forced_for_another_reason_reports_the_quorum_that_it_ends() {
+    let forced = Action::Force { deadline: 5 * SECOND, hurries: false };
+    for cause in [children_refuse(), Event::Forced("why")] {
+        assert_eq!(check_under(TERMS, vec![(10, cause, Action::Look), (10, needed(), forced.clone())]), [hub()]);
+    }
 }
 
 #[test]
@@ -141,12 +161,17 @@ fn a_leave_that_is_forced_from_the_start_waits_only_for_balancers() {
     assert_eq!(exit.step(Time::ZERO, Event::Announced { is_polled: true }), Action::Sleep(2 * SECOND));
 
     let forced = Action::Force { deadline: TIMEOUT, hurries: false };
-    assert_eq!(exit.step(Time::ZERO + 2 * SECOND, Event::Done), forced);
+    assert_eq!(exit.step(Time::ZERO + 2 * SECOND, Event::Done), Action::Look);
+    assert_eq!(exit.step(Time::ZERO + 2 * SECOND, needed()), forced);
+    assert_eq!(exit.ended_quorums(), [hub()]);
 }
 
 #[test]
 fn a_late_forced_leave_overruns_its_timeout_by_two_seconds_at_most() {
-    check(vec![(20, Event::Forced("why"), Action::Force { deadline: 2 * SECOND, hurries: false })]);
+    check(vec![
+        (20, Event::Forced("why"), Action::Look),
+        (20, usual(), Action::Force { deadline: 2 * SECOND, hurries: false }),
+    ]);
 }
 
 #[test]

@@ -35,6 +35,12 @@ impl Process {
         self.last_run = None;
     }
 
+    fn note_end(&mut self, run: EndedRun) {
+        // Of several nodes that ran side by side, a clean one must not hide another's loss.
+        let status = self.last_run.map_or(run.status, |earlier| earlier.status.max(run.status));
+        self.last_run = Some(EndedRun { status, ..run });
+    }
+
     /// The status with which a signal at `now` ends the process, if it does.
     fn status_at_signal(&self, now: Instant) -> Option<i32> {
         // An exit would be a crash for the other node.
@@ -58,7 +64,7 @@ impl Presence {
     }
 
     pub(super) fn end_process_at_next_signal(self, status: i32, signals: &Signals) {
-        Process::lock().last_run = Some(EndedRun { status, duplicates_until: signals.duplicates_until() });
+        Process::lock().note_end(EndedRun { status, duplicates_until: signals.duplicates_until() });
 
         // If the system has no thread to spare, the process still ends once its tasks have.
         LISTENER.call_once(|| drop(std::thread::Builder::new().name("last-signal".into()).spawn(listen)));
@@ -111,6 +117,9 @@ mod tests {
         assert_eq!(process.status_at_signal(now), None);
         assert_eq!(process.status_at_signal(later), Some(1));
         assert_eq!(Process { presences: 1, last_run }.status_at_signal(later), None);
+
+        process.note_end(EndedRun { status: 0, duplicates_until: None });
+        assert_eq!(process.status_at_signal(now), Some(1));
 
         // A later node has come and gone, under `leave_on_signal`.
         process.enter();

@@ -13,6 +13,7 @@ mod times;
 
 use std::io::Write;
 use std::panic::resume_unwind;
+use std::thread;
 use std::time::Duration;
 
 use driver::NodeHandle;
@@ -77,7 +78,7 @@ impl NodeBuilder {
     /// # Errors
     /// When the node cannot start, `service` fails, the node ends by itself, or the leave is not clean. `E` is usually
     /// `Box<dyn Error>` or anyhow's error.
-    pub async fn run<E>(mut self, service: impl AsyncFnOnce(NodeHandle) -> Result<(), E>) -> Result<(), E>
+    pub async fn run<E>(self, service: impl AsyncFnOnce(NodeHandle) -> Result<(), E>) -> Result<(), E>
     where
         E: From<StartError> + From<SignalLeaveError>,
     {
@@ -86,28 +87,43 @@ impl NodeBuilder {
         let presence = Presence::begin();
         warn_of_missing_log();
 
-        self.handover = true;
-        let times = self.stop_times.with_variables(|name| std::env::var_os(name))?;
-        let node = self.start().await?;
-
-        let mut service = Service::new(async { service(node.clone()).await });
-        let stop = tokio::select! {
-            biased;
-            () = node.closed() => None,
-            stop = serve(&node, &mut service, &mut signals, times) => Some(stop),
-        };
-        let served = service.end();
-
-        let left = match stop {
-            Some(Stop { why, grace_used }) => signals.leave_now(&node, why, times.for_leave(grace_used)).await,
-            None => Err(SignalLeaveError::of_ended(&node)),
+        let outcome = match self.start_for_run().await {
+            Ok((node, times)) => run_until_left(node, service, &mut signals, times).await,
+            Err(error) => Ok(Err(error.into())),
         };
 
-        let outcome = served.map(|served| served.and(left.map_err(E::from)));
         let status = outcome.as_ref().map_or(PANIC_STATUS, |result| i32::from(result.is_err()));
         presence.end_process_at_next_signal(status, &signals);
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     }
+
+    async fn start_for_run(mut self) -> Result<(NodeHandle, StopTimes), StartError> {
+        let times = self.stop_times.with_variables(|name| std::env::var_os(name))?;
+        self.handover = true;
+        Ok((self.start().await?, times))
+    }
+}
+
+/// Returns the panic of the service, or else the first error of the service and the leave.
+async fn run_until_left<E: From<SignalLeaveError>>(
+    node: NodeHandle,
+    service: impl AsyncFnOnce(NodeHandle) -> Result<(), E>,
+    signals: &mut Signals,
+    times: StopTimes,
+) -> thread::Result<Result<(), E>> {
+    let mut service = Service::new(async { service(node.clone()).await });
+    let stop = tokio::select! {
+        biased;
+        () = node.closed() => None,
+        stop = serve(&node, &mut service, signals, times) => Some(stop),
+    };
+    let served = service.end();
+
+    let left = match stop {
+        Some(Stop { why, grace_used }) => signals.leave_now(&node, why, times.timeout, grace_used).await,
+        None => Err(SignalLeaveError::of_ended(&node)),
+    };
+    served.map(|served| served.and(left.map_err(E::from)))
 }
 
 /// A stop whose service is over.
@@ -143,7 +159,8 @@ async fn serve<E>(
         await_open_requests(service, signals, times.for_service()).await;
     }
 
-    Stop { why, grace_used: began.elapsed() }
+    // A service that has blocked its thread beyond its grace must not take the children's time.
+    Stop { why, grace_used: began.elapsed().min(times.for_service()) }
 }
 
 /// A second signal has ended a wait.
@@ -198,7 +215,7 @@ async fn await_open_requests<E>(
 fn warn_of_missing_log() {
     let notice = if tracing::dispatcher::get_default(tracing::Dispatch::is::<NoSubscriber>) {
         "`tracing` has no subscriber, so this node's warnings may be lost: set one up before `run`, for example with \
-         `tracing_subscriber::fmt().init()`"
+         `tracing_subscriber::fmt().log_internal_errors(false).init()`"
     } else if !tracing::event_enabled!(target: "process_hub", Level::WARN) {
         "the subscriber of `tracing` drops this node's warnings: add `process_hub=warn` to its filter, for example in \
          RUST_LOG"

@@ -36,13 +36,6 @@ impl StopTimes {
     pub(super) fn for_service(self) -> Duration {
         self.timeout.map_or(self.grace, |timeout| self.grace.min(time_to_wait(timeout)))
     }
-
-    /// The leave's timeout. `None` stands for the default.
-    pub(super) fn for_leave(self, grace_used: Duration) -> Option<Duration> {
-        // A service that has blocked its thread beyond its grace must not take the children's time either.
-        let grace_used = grace_used.min(self.for_service());
-        self.timeout.map(|timeout| timeout.saturating_sub(grace_used))
-    }
 }
 
 /// Reads a duration as the program's flags do. An empty variable counts as unset.
@@ -93,12 +86,8 @@ mod tests {
 
     #[test]
     fn the_children_keep_a_third_of_the_timeout() {
-        assert_eq!((BUILT.for_service(), BUILT.for_leave(SECOND)), (30 * SECOND, Some(89 * SECOND)));
-
-        let short = StopTimes { timeout: Some(15 * SECOND), ..BUILT };
-        assert_eq!((short.for_service(), short.for_leave(60 * SECOND)), (10 * SECOND, Some(5 * SECOND)));
-
-        let default = StopTimes { timeout: None, ..BUILT };
-        assert_eq!((default.for_service(), default.for_leave(SECOND)), (30 * SECOND, None));
+        assert_eq!(BUILT.for_service(), 30 * SECOND);
+        assert_eq!(StopTimes { timeout: Some(15 * SECOND), ..BUILT }.for_service(), 10 * SECOND);
+        assert_eq!(StopTimes { timeout: None, ..BUILT }.for_service(), 30 * SECOND);
     }
 }
