@@ -134,7 +134,7 @@ impl Options {
 }
 
 /// The node has ended, but not cleanly. The program should exit with a failure.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SignalLeaveError {
     /// The leave was forced, and has ended the quorums of these hubs.
@@ -162,6 +162,8 @@ pub enum SignalLeaveError {
     #[error("the node ended by itself: see the log")]
     Closed,
 }
+
+process_hub_core::debug_as_sentence!(SignalLeaveError);
 
 impl SignalLeaveError {
     /// The error for a node that has ended without this leave. Only for `process-hub-tcp`.

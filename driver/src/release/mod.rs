@@ -63,7 +63,7 @@ pub struct Problem {
 }
 
 /// One or more problems. Each is displayed on a line of its own.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Problems(Vec<Problem>);
 
 impl Release {
@@ -220,6 +220,8 @@ impl fmt::Display for Problems {
 }
 
 impl std::error::Error for Problems {}
+
+process_hub_core::debug_as_sentence!(Problems);
 
 impl fmt::Debug for Release {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
