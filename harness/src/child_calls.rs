@@ -18,7 +18,7 @@ use serde_json::Value;
 use crate::aims::Activity;
 use crate::cluster::Cluster;
 use crate::coverage::Reached;
-use crate::faults::PlannedFault;
+use crate::faults::{DrawnEvent, PlannedFault};
 use crate::log::Event;
 use crate::notes;
 use crate::story::LineKind;
@@ -212,7 +212,7 @@ impl Passage<'_> {
         faults.victims += 1;
 
         let mut log = lock(&world.log);
-        log.struck_call_faults.insert(number);
+        log.struck_faults.insert(DrawnEvent::CallFault(number), fault.family);
         log.has_tested_children = true;
 
         let hub = self.message.hub;

@@ -10,6 +10,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
 use crate::hosts::HostSpec;
+use crate::swarm;
 use crate::world::rng_stream;
 
 /// A family (type) of faults that a simulation can inject. Most faults last between 20 ms and 6 s. Under a quorum,
@@ -134,7 +135,11 @@ impl Fault {
         matches!(self, Self::StoreDown | Self::StoreCut | Self::StoreSlow | Self::StoreLoss)
     }
 
-    fn is_host_fault(self) -> bool {
+    pub(crate) fn needs_store(self) -> bool {
+        self.is_store_fault() || matches!(self, Self::Deadline | Self::Backup | Self::Move)
+    }
+
+    pub(crate) fn is_host_fault(self) -> bool {
         matches!(self, Self::HostCut | Self::HostSlow | Self::HostRestart) || self.needs_port()
     }
 
@@ -167,6 +172,8 @@ impl Fault {
 /// Each run spares one node from all crashes except a [`Fault::PowerLoss`], because no guarantee covers the loss of all
 /// nodes that know a child. Store faults happen only if the hub has durable children, and host faults only with hosts.
 /// Both are additional to the other faults, and their limits are half as high. Failed calls are additional too.
+///
+/// With more than ten families, as in [`Faults::any`], each even seed draws from only one to three of them, in turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Faults {
@@ -283,6 +290,15 @@ impl Faults {
         self.families.iter().copied().any(is_wanted)
     }
 
+    /// The families that can strike in such a cluster, if its hub has durable children.
+    pub(crate) fn possible(&self, size: usize, hosts: &[HostSpec]) -> Vec<Fault> {
+        let possible = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes());
+        let possible = possible.filter(|it| size > 2 || *it != Fault::NodeLoss);
+        let possible = possible.filter(|it| !it.is_host_fault() || !hosts.is_empty());
+        let possible = possible.filter(|it| !it.needs_port() || hosts.iter().any(|host| host.port.is_some()));
+        possible.collect()
+    }
+
     pub(crate) fn draw(&self, seed: u64, size: usize, hosts: &[HostSpec]) -> Plan {
         let mut rng = rng_stream(seed, "faults");
         let Self {
@@ -304,12 +320,15 @@ impl Faults {
             ..Plan::default()
         };
 
-        let possible = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes());
-        let possible = possible.filter(|it| size > 2 || *it != Fault::NodeLoss);
-        let possible = possible.filter(|it| !it.needs_port() || hosts.iter().any(|host| host.port.is_some()));
+        let mut families = self.possible(size, hosts);
+        if self.families.len() > swarm::MAX_MIXED_FAMILIES {
+            families = swarm::families_of(seed, families);
+        }
+
+        let possible = families.iter().copied();
         let (copies, possible): (Vec<_>, Vec<_>) = possible.partition(|it| matches!(it, Fault::Backup | Fault::Move));
         let (of_hosts, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| it.is_host_fault());
-        let most = if hosts.is_empty() { 0 } else { self.max_faults.div_ceil(2) };
+        let most = self.max_faults.div_ceil(2);
         plan.host_faults = self.draw_from(&of_hosts, most, &plan, size, &mut rng_stream(seed, "host faults"));
 
         let (of_calls, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| *it == Fault::FailedCall);
@@ -339,7 +358,7 @@ impl Faults {
         }
 
         let mut rng = rng_stream(seed, "outage");
-        let has_outage = self.families.contains(&Fault::Deadline) && self.max_faults > 0 && rng.random_bool(0.5);
+        let has_outage = families.contains(&Fault::Deadline) && self.max_faults > 0 && rng.random_bool(0.5);
         plan.outage = has_outage.then(|| (plan.random_time(&mut rng), rng.random()));
         plan
     }

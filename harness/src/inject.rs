@@ -36,7 +36,7 @@ pub(crate) async fn inject(cluster: &Cluster) {
         (cluster.began_at(), async move {
             match event {
                 DrawnEvent::CallFault(number) => cluster.arm_call_fault(number, fault).await,
-                _ => inject_one(cluster, Cause::Fault(number), fault).await,
+                _ => inject_one(cluster, event, Cause::Fault(number), fault).await,
             }
         })
     });
@@ -46,7 +46,7 @@ pub(crate) async fn inject(cluster: &Cluster) {
     lock(&cluster.world.call_faults).disarm();
 }
 
-async fn inject_one(cluster: &Cluster, cause: Cause, fault: PlannedFault) {
+async fn inject_one(cluster: &Cluster, event: DrawnEvent, cause: Cause, fault: PlannedFault) {
     let (machine, child) = match cluster.wait_for_trigger(cause, fault).await {
         Some(machine) => (machine, None),
         None => match cluster.aim(fault).await {
@@ -61,7 +61,7 @@ async fn inject_one(cluster: &Cluster, cause: Cause, fault: PlannedFault) {
     let has_children = has_children || cluster.world.store.has_children();
     lock(&cluster.world.log).has_tested_children |= has_children;
 
-    Injection { cluster, cause, fault, child }.run().await;
+    Injection { cluster, event, cause, fault, child }.run().await;
 }
 
 /// How long the slowest hub waits before it takes over the children of a silent node.
@@ -134,6 +134,7 @@ async fn redeploy(cluster: &Cluster, machine: &Arc<Machine>, change: Release) {
 
 struct Injection<'a> {
     cluster: &'a Cluster,
+    event: DrawnEvent,
     cause: Cause,
     fault: PlannedFault,
     /// The child that the fault aims at.
@@ -152,6 +153,13 @@ impl Injection<'_> {
         let node = name(index);
         let other = name(peer);
         let store = &cluster.world.store_faults;
+
+        // The other families count once they have a line in the story.
+        let redeploys = matches!(family, Fault::Settings | Fault::Upgrade) && machine.running_node().is_some();
+        if redeploys || family.is_host_fault() || matches!(family, Fault::Backup | Fault::Move) {
+            self.count();
+        }
+
         match family {
             Fault::Crash | Fault::Restart => self.crash().await,
             Fault::PowerLoss => self.power_loss().await,
@@ -261,7 +269,14 @@ impl Injection<'_> {
         &self.cluster.machines[self.fault.machine]
     }
 
+    fn count(&self) {
+        lock(&self.cluster.world.log)
+            .struck_faults
+            .insert(self.event, self.fault.family);
+    }
+
     fn log_fault(&self, text: String) {
+        self.count();
         self.cluster.world.log(self.fault.machine, Event::Fault(text));
     }
 

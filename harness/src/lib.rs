@@ -57,6 +57,7 @@ mod store_faults;
 mod story;
 mod strategies;
 mod subscriptions;
+mod swarm;
 mod sweep;
 mod transcript;
 mod witness;

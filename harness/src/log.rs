@@ -1,6 +1,6 @@
 //! The log of a run, from which a failure is explained.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::coverage::Coverage;
 use crate::failure::Violation;
+use crate::faults::{DrawnEvent, Fault};
 use crate::paths::PathCoverage;
 use crate::story::LineKind;
 use crate::transcript::Transcript;
@@ -73,8 +74,8 @@ pub(crate) struct Log {
     pub(crate) children: BTreeSet<ChildId>,
     /// The scenario's latest message, until `Cluster::ask` takes it.
     pub(crate) last_sent: Option<Bytes>,
-    /// The planned faults of calls that have found a call.
-    pub(crate) struck_call_faults: BTreeSet<usize>,
+    /// The planned faults that have found something to strike.
+    pub(crate) struck_faults: BTreeMap<DrawnEvent, Fault>,
 }
 
 impl Log {

@@ -69,7 +69,7 @@ pub fn seeds(usual: Range<u64>) -> Range<u64> {
 }
 
 /// Raise this when a seed draws other faults, so that an older case is refused instead of passing as another run.
-const CASE_VERSION: &str = "v3";
+const CASE_VERSION: &str = "v4";
 
 /// The parameters that determine a run. Written as `SEED:VERSION`, or as `SEED:VERSION:TIMING:EVENTS` once shrunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -177,10 +177,10 @@ mod tests {
 
     #[test]
     fn cases_round_trip_through_text() {
-        for text in ["7:v3", "7:v3:0:", "7:v3:2:f1,f10,s0,h2,c4,d,o3"] {
+        for text in ["7:v4", "7:v4:0:", "7:v4:2:f1,f10,s0,h2,c4,d,o3"] {
             assert_eq!(Case::parse(text).unwrap().to_string(), text);
         }
-        for text in ["", "x", "7", "7:0:f1", "7:v3:0", "7:v3:0:g1", "7:v3:0:f", "7:v3:0:é", "7:v3:0:,"] {
+        for text in ["", "x", "7", "7:0:f1", "7:v4:0", "7:v4:0:g1", "7:v4:0:f", "7:v4:0:é", "7:v4:0:,"] {
             assert_eq!(Case::parse(text), None, "{text}");
         }
     }

@@ -61,7 +61,7 @@ mod tests {
     #[test]
     fn events_that_only_shift_timing_are_removed() {
         let fails = |case: &Case| has(case, 3) && has(case, 41) && (has(case, 20) || case.timing == 2);
-        assert_eq!(shrink(Case::with_all_events(7), events(), 500, |_| true, fails).to_string(), "7:v3:2:o3,o41");
+        assert_eq!(shrink(Case::with_all_events(7), events(), 500, |_| true, fails).to_string(), "7:v4:2:o3,o41");
     }
 
     #[test]

@@ -30,6 +30,8 @@ use crate::story::{self, printable};
 use crate::sweep::{Budget, Summary};
 use crate::transcript::Difference;
 
+/// Enough seeds to give each family of [`Faults::any`] its turn.
+pub(crate) const DEFAULT_SEEDS: Range<u64> = 0..20;
 /// One in this many seeds runs twice, to check determinism.
 const DETERMINISM_CHECK_EVERY: u64 = 8;
 const NONDETERMINISM_HINT: &str = "something takes time, randomness or an order from outside the simulation. Known causes: \
@@ -71,7 +73,7 @@ pub struct Ran {
 }
 
 impl<S: Simulator> Simulation<S> {
-    /// Creates a simulation with the defaults: three nodes, seeds 0 to 15, and no faults. Each node runs the hub `sim`
+    /// Creates a simulation with the defaults: three nodes, seeds 0 to 19, and no faults. Each node runs the hub `sim`
     /// with the child kinds that `kinds` registers.
     pub fn of(kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         Self::new(one_hub(kinds))
@@ -108,11 +110,11 @@ impl<S: Simulator> Simulation<S> {
         let budget = Budget { threads: 1, time: Duration::MAX };
         let search = Search {
             runner,
-            seeds: seeds(0..16),
+            seeds: seeds(DEFAULT_SEEDS),
             budget,
             marks: BTreeSet::new(),
             required: BTreeSet::new(),
-            usual_seeds: 0..16,
+            usual_seeds: DEFAULT_SEEDS,
             case,
             disks: None,
             shrink_runs,
@@ -443,7 +445,8 @@ impl Search {
     fn conclude(&self, summary: Summary) -> Result<Ran, (Box<Failure>, Payload)> {
         let unmet = summary.unmet(&self.required);
         let faults = &self.runner.faults;
-        let ran = summary.report(*faults != Faults::none());
+        let possible = faults.possible(self.runner.cluster_size, &self.runner.software.hosts);
+        let ran = summary.report(*faults != Faults::none(), &possible);
 
         if faults.has(Fault::needs_port) {
             let portless = self.runner.software.hosts.iter().filter(|host| host.port.is_none());
@@ -524,7 +527,7 @@ impl Search {
             .events(failed.uses_store)
             .map(|(event, _)| event)
             .filter(|event| match event {
-                DrawnEvent::CallFault(number) => failed.struck_call_faults.contains(number),
+                DrawnEvent::CallFault(_) => failed.struck_faults.contains_key(event),
                 _ => true,
             });
         let operations = (0..failed.operation_count).map(DrawnEvent::Operation);

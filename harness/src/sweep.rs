@@ -1,6 +1,6 @@
 //! Runs seeds on several threads and within a time budget, and sums up the seeds that have passed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZero;
 use std::ops::Range;
 use std::sync::{Mutex, mpsc};
@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use process_hub_checks::Check;
 
 use crate::coverage::{Coverage, Reached};
+use crate::faults::Fault;
 use crate::log::Log;
 use crate::paths::PathCoverage;
 use crate::progress::{PRINT_INTERVAL, print};
@@ -70,6 +71,9 @@ pub(crate) struct Summary {
     unreached_marks: BTreeSet<&'static str>,
     exercised_checks: BTreeSet<Check>,
     coverage: Coverage,
+    /// How many faults of each family have struck.
+    strikes: BTreeMap<Fault, u64>,
+    uses_store: bool,
     has_tested_children: bool,
     printed_at: Instant,
 }
@@ -82,6 +86,8 @@ impl Summary {
             unreached_marks: marks,
             exercised_checks: BTreeSet::new(),
             coverage: Coverage::default(),
+            strikes: BTreeMap::new(),
+            uses_store: false,
             has_tested_children: false,
             printed_at: Instant::now(),
         }
@@ -93,6 +99,11 @@ impl Summary {
         self.path_coverage.merge(log.path_coverage);
         self.unreached_marks.retain(|mark| !log.reached_marks.contains(mark));
         self.coverage.merge(log.coverage);
+
+        self.uses_store |= log.uses_store;
+        for family in log.struck_faults.into_values().chain(log.had_outage.then_some(Fault::Deadline)) {
+            *self.strikes.entry(family).or_default() += 1;
+        }
 
         for mark in &log.reached_marks {
             self.coverage.add(Reached::Mark(mark), 1);
@@ -113,7 +124,23 @@ impl Summary {
         texts.reduce(|all, next| format!("{all}; {next}"))
     }
 
-    pub(crate) fn report(self, has_faults: bool) -> Ran {
+    /// Counts the faults of each family, and names the `possible` families that have never struck.
+    fn report_strikes(&self, possible: &[Fault]) {
+        let seeds = self.seeds_run.seeds;
+        let counts = Vec::from_iter(self.strikes.iter().map(|(family, count)| format!("{count} {family:?}")));
+        if !counts.is_empty() {
+            print(format_args!("{seeds} seeds have injected {}", counts.join(", ")));
+        }
+
+        let possible = possible.iter().filter(|family| self.uses_store || !family.needs_store());
+        let missed = possible.filter(|family| !self.strikes.contains_key(family));
+        let missed = Vec::from_iter(missed.map(|family| format!("{family:?}")));
+        if !missed.is_empty() {
+            print(format_args!("{seeds} seeds have passed, but these faults never struck: {}", missed.join(", ")));
+        }
+    }
+
+    pub(crate) fn report(self, has_faults: bool, possible: &[Fault]) -> Ran {
         let seeds = self.seeds_run.seeds;
         if has_faults && !self.exercised_checks.is_empty() {
             let count = self.exercised_checks.len();
@@ -122,6 +149,7 @@ impl Summary {
 
         if has_faults {
             print(format_args!("{seeds} seeds have tested {}", self.coverage));
+            self.report_strikes(possible);
         }
 
         if has_faults && !self.has_tested_children {

@@ -121,10 +121,12 @@ fn a_failed_call_shrinks_to_one_fault_and_one_operation() {
     let simulation = desks(Faults::any()).seeds(0..8).shrink_time(Duration::MAX);
     let scenario = async |cluster: Arc<Cluster>| {
         let errors = forward_calls(&cluster).await;
-        assert!(errors.iter().all(|(error, _)| error != "Overloaded"), "desk0 has met a full mailbox");
+        // A node that has not reached the receiver yet gets `NotFound` in place of `Overloaded`.
+        let is_refusal = |error: &str| error == "Overloaded" || error == "NotFound";
+        assert!(!errors.iter().any(|(error, _)| is_refusal(error)), "desk0 has met a refusal");
     };
 
     let failure = simulation.try_run(scenario).unwrap_err();
     let report = failure.to_string();
-    assert!(failure.events == 2 && report.contains("gets the error Overloaded (not handled)"), "{report}");
+    assert!(failure.events == 2 && report.contains("(not handled) for its call"), "{report}");
 }

@@ -110,9 +110,9 @@ fn a_story_shows_a_watch_and_its_end() {
 }
 
 #[test]
-#[should_panic = "SIM_CASE=7:v2:0:f1,o12 is from another version"]
+#[should_panic = "SIM_CASE=7:v3:0:f1,o12 is from another version"]
 fn an_old_case_is_refused_by_name() {
-    lots().case("7:v2:0:f1,o12").run(async |_| {});
+    lots().case("7:v3:0:f1,o12").run(async |_| {});
 }
 
 #[test]
@@ -120,14 +120,14 @@ fn an_old_case_is_refused_by_name() {
 fn a_case_with_unplanned_faults_is_refused() {
     lots()
         .faults(Faults::only([Fault::Migration]).at_most(1))
-        .case("1:v3:0:f0,f1,s0,h0,d")
+        .case("1:v4:0:f0,f1,s0,h0,d")
         .run(async |_| {});
 }
 
 #[test]
 #[should_panic = "names o2, which this simulation lacks"]
 fn a_case_with_operations_beyond_the_workload_is_refused() {
-    lots().case("1:v3:0:o1,o2").run(async |cluster| {
+    lots().case("1:v4:0:o1,o2").run(async |cluster| {
         cluster.workload(2, async |number| number).await;
     });
 }

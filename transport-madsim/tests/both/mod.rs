@@ -19,3 +19,4 @@ pub(crate) mod rows;
 mod services;
 mod stories;
 pub(crate) mod streams;
+mod swarm;

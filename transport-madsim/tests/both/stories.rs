@@ -162,7 +162,7 @@ fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
     let name = std::thread::current().name().unwrap().to_owned();
     let printed = in_another_process();
     let lines: Vec<_> = printed.lines().collect();
-    assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5:v3"));
+    assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5:v4"));
     assert!(lines[1].contains("shrinking has left 5000 of 5000 faults and operations: SIM_CASE=5"), "{printed}");
 }
 
