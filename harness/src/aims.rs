@@ -31,6 +31,8 @@ pub(crate) enum Activity {
     Event,
     /// The child has just sent a message to another child, or is the receiver.
     Message,
+    /// The child has just begun a task.
+    Task,
 }
 
 impl Activity {
@@ -39,7 +41,9 @@ impl Activity {
 
         match family {
             Clock => self == Self::Timer,
-            Crash | Restart | NodeLoss | Partition | Pause | Loss | InstanceFailure => true,
+            Crash | Restart | Pause => true,
+            _ if self == Self::Task => false,
+            NodeLoss | Partition | Loss | InstanceFailure => true,
             Migration | AbortedMove | Drain | Settings | Upgrade => true,
             _ => false,
         }

@@ -240,11 +240,32 @@ impl Passage<'_> {
 
         let result = match self.mishap {
             Some(mishap) => self.suffer(mishap, transmission).await,
-            None => transmission.await,
+            None => self.pass(transmission).await,
         };
 
         self.is_open = false;
         self.record(&result);
+        result
+    }
+
+    /// Delivers the message. A [`Fault::Delay`](crate::Fault::Delay) may then hold a successful reply back.
+    async fn pass(&self, transmission: Transmission<'_>) -> Result<Reply, CallError> {
+        let world = &self.node.world;
+        let sent_at = world.now();
+        let result = transmission.await;
+        if !matches!(result, Ok(Reply::Call(Ok(_)))) || !world.has_armed_delay() {
+            return result;
+        }
+
+        // The margin keeps the reply within the timeout on any node's clock.
+        let Outgoing { to, payload, options, .. } = &self.message;
+        let limit = (options.timeout / 10 * 9).saturating_sub(world.now().saturating_sub(sent_at));
+        let awaited = format!("the reply of {to} to {}", text(payload));
+        if let Some(delay) = world.delay(self.node.machine, &method(&self.message), awaited, limit) {
+            delay.await;
+            self.narrate(LineKind::Milestone, |call| format!("gets the late reply to {call}"));
+        }
+
         result
     }
 

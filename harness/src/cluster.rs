@@ -84,6 +84,7 @@ impl Cluster {
     pub(crate) fn has_faults(&self) -> bool {
         self.injecting.load(Ordering::Relaxed)
             || lock(&self.world.call_faults).are_under_way(self.world.now())
+            || lock(&self.world.delays).are_under_way(self.world.now())
             || self.world.store_faults.has_outage(self.world.now())
     }
 

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::log::{Event, format_value};
+use crate::marks;
 use crate::story::LineKind;
 use crate::world::{World, lock};
 
@@ -19,8 +20,9 @@ const ONE_WAY_DELAY: Duration = Duration::from_millis(1);
 /// `ctx.resource::<Database>()`.
 ///
 /// The database is linearizable and always reachable. A request takes 1 ms and so does its answer, so a node can crash
-/// before a write, or after a write that it has not seen succeed. Values are stored as JSON. Failure reports list the
-/// reads and writes.
+/// before a write, or after a write that it has not seen succeed. Crashes and pauses aim at writes, and a
+/// [`Fault::Delay`](crate::Fault::Delay) can hold up a child's write or an answer. Values are stored as JSON.
+/// Failure reports list the reads and writes.
 #[derive(Clone, Debug)]
 pub struct Database {
     pub(crate) world: Arc<World>,
@@ -40,7 +42,7 @@ impl Database {
             let value = stored.as_ref().map_or_else(|| "nothing".to_owned(), format_value);
             Event::Custom(LineKind::Traffic, format!("{who} reads \"{key}\" from the database: {value}."))
         });
-        self.world.sleep(ONE_WAY_DELAY).await;
+        self.travel("the answer to its read", key).await;
         stored.map(|value| decode(key, value))
     }
 
@@ -65,7 +67,8 @@ impl Database {
     }
 
     async fn write(&self, key: &str, value: Value, condition: impl FnOnce(Option<Value>) -> bool) -> bool {
-        self.world.sleep(ONE_WAY_DELAY).await;
+        marks::on_write();
+        self.travel("the arrival of its write", key).await;
         let stored = lock(&self.world.database_rows).get(key).cloned();
         let accepted = condition(stored);
         if accepted {
@@ -75,8 +78,17 @@ impl Database {
             self.log(|who| Event::Note(format!("{who} cannot write \"{key}\" to the database: its condition fails.")));
         }
 
-        self.world.sleep(ONE_WAY_DELAY).await;
+        self.travel("the answer to its write", key).await;
         accepted
+    }
+
+    /// One way to or from the database.
+    async fn travel(&self, way: &str, key: &str) {
+        let delay = self.machine.and_then(|machine| {
+            self.world
+                .delay(machine, way, format_args!("{way} of \"{key}\""), Duration::MAX)
+        });
+        delay.unwrap_or_else(|| self.world.sleep(ONE_WAY_DELAY)).await;
     }
 
     fn log(&self, event: impl FnOnce(String) -> Event) {

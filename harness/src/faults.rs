@@ -94,6 +94,9 @@ pub enum Fault {
     FailedCall,
     /// One instance fails after its next callback, as with `ctx.fail`.
     InstanceFailure,
+    /// Something that a child awaits takes long, and still succeeds: the reply to a call, a task of its context, or a
+    /// read or a write of the [`Database`](crate::Database). A reply still arrives within its call's timeout.
+    Delay,
 }
 
 impl Fault {
@@ -129,6 +132,7 @@ impl Fault {
         Self::HostVanish,
         Self::HostFragments,
         Self::FailedCall,
+        Self::Delay,
     ];
 
     fn is_store_fault(self) -> bool {
@@ -171,7 +175,7 @@ impl Fault {
 ///
 /// Each run spares one node from all crashes except a [`Fault::PowerLoss`], because no guarantee covers the loss of all
 /// nodes that know a child. Store faults happen only if the hub has durable children, and host faults only with hosts.
-/// Both are additional to the other faults, and their limits are half as high. Failed calls are additional too.
+/// Both are additional to the other faults, and their limits are half as high. Failed calls and delays are additional too.
 ///
 /// With more than ten families, as in [`Faults::any`], each even seed draws from only one to three of them, in turn.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -280,7 +284,8 @@ impl Faults {
     }
 
     /// Begins each fault at its drawn time and node. By default, many faults begin earlier if a node reaches a
-    /// [mark](driver::mark), or aim at a child that has a timer, makes a call, is watched or has subscribers.
+    /// [mark](driver::mark) or a write to the database. Others aim at a child that has a timer, makes a call, begins a
+    /// task, is watched or has subscribers.
     pub fn ignore_marks(mut self) -> Self {
         self.follows_marks = false;
         self
@@ -334,6 +339,9 @@ impl Faults {
         let (of_calls, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| *it == Fault::FailedCall);
         plan.call_faults =
             self.draw_from(&of_calls, self.max_faults, &plan, size, &mut rng_stream(seed, "call faults"));
+
+        let (of_waits, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| *it == Fault::Delay);
+        plan.delays = self.draw_from(&of_waits, self.max_faults, &plan, size, &mut rng_stream(seed, "delays"));
 
         let possible = possible.into_iter().filter(|it| *it != Fault::Deadline);
         let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_store_fault());
@@ -454,6 +462,7 @@ pub(crate) enum DrawnEvent {
     StoreFault(usize),
     HostFault(usize),
     CallFault(usize),
+    Delay(usize),
     Outage,
     Operation(u64),
 }
@@ -464,6 +473,7 @@ pub(crate) struct Plan {
     pub(crate) store_faults: Vec<PlannedFault>,
     pub(crate) host_faults: Vec<PlannedFault>,
     pub(crate) call_faults: Vec<PlannedFault>,
+    pub(crate) delays: Vec<PlannedFault>,
     /// From when a [`Fault::Deadline`] may begin, and which deadline it picks.
     pub(crate) outage: Option<(Duration, u16)>,
     /// The machine that goes down only in a power loss.
@@ -489,6 +499,7 @@ impl Default for Plan {
             store_faults: Vec::new(),
             host_faults: Vec::new(),
             call_faults: Vec::new(),
+            delays: Vec::new(),
             outage: None,
             spared_machine: 0,
             keeps_migration_target: false,
@@ -522,10 +533,16 @@ impl Plan {
             .iter()
             .enumerate()
             .map(|(number, fault)| (DrawnEvent::CallFault(number), *fault));
+        let delays = self
+            .delays
+            .iter()
+            .enumerate()
+            .map(|(number, fault)| (DrawnEvent::Delay(number), *fault));
         of_nodes
             .chain(of_store.map(|(number, fault)| (DrawnEvent::StoreFault(number), *fault)))
             .chain(of_hosts)
             .chain(of_calls)
+            .chain(delays)
     }
 
     /// Whether faults of this family leave the spared machine alone.

@@ -36,6 +36,7 @@ pub(crate) async fn inject(cluster: &Cluster) {
         (cluster.began_at(), async move {
             match event {
                 DrawnEvent::CallFault(number) => cluster.arm_call_fault(number, fault).await,
+                DrawnEvent::Delay(number) => cluster.arm_delay(number, fault).await,
                 _ => inject_one(cluster, event, Cause::Fault(number), fault).await,
             }
         })
@@ -44,6 +45,7 @@ pub(crate) async fn inject(cluster: &Cluster) {
     run_staggered(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
     lock(&cluster.world.call_faults).disarm();
+    lock(&cluster.world.delays).disarm();
 }
 
 async fn inject_one(cluster: &Cluster, event: DrawnEvent, cause: Cause, fault: PlannedFault) {
@@ -214,7 +216,7 @@ impl Injection<'_> {
                 self.hold_for_duration(format!("The disk of {node} is full"), |on| _ = machine.disk.full.set(cause, on))
                     .await
             }
-            Fault::FailedCall => unreachable!("a child's call begins this fault"),
+            Fault::FailedCall | Fault::Delay => unreachable!("a child's wait begins this fault"),
             Fault::InstanceFailure => self.fail_instance().await,
             Fault::Deadline => unreachable!("the store begins this fault by itself"),
             #[cfg(feature = "durable")]

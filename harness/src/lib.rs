@@ -26,6 +26,7 @@ mod client;
 mod cluster;
 mod coverage;
 mod database;
+mod delays;
 mod disk;
 #[cfg(feature = "durable")]
 mod durable;

@@ -1,4 +1,4 @@
-//! Begins planned faults early, at the moments that the user's code has marked.
+//! Begins planned faults early, at the moments that the user's code has marked, and at writes to the database.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -14,7 +14,7 @@ use crate::log::Event;
 use crate::notes;
 use crate::platform::name;
 use crate::process::Process;
-use crate::world::lock;
+use crate::world::{World, lock};
 
 /// The faults that have not begun.
 #[derive(Default)]
@@ -27,7 +27,14 @@ struct PendingFault {
     /// The machine that the fault must not hit.
     spared_machine: Option<usize>,
     waker: Waker,
-    hit: Option<(&'static str, Process)>,
+    hit: Option<(Moment, Process)>,
+}
+
+#[derive(Clone, Copy)]
+enum Moment {
+    Mark(&'static str),
+    /// A write to the database is on its way.
+    Write,
 }
 
 impl PendingFault {
@@ -37,6 +44,12 @@ impl PendingFault {
         let hash = stable_hash(&[mark.as_bytes(), &self.fault.detail_seed.to_le_bytes()].concat());
         hash.is_multiple_of(known.len() as u64 + 1)
     }
+
+    /// Most faults are left for the user's marks, and for other moments.
+    fn is_triggered_by_write(&self) -> bool {
+        let stops_the_writer = matches!(self.fault.family, Fault::Pause | Fault::Crash | Fault::Restart);
+        stops_the_writer && self.fault.choose("write").is_multiple_of(3)
+    }
 }
 
 /// Handles a call of `process_hub::mark`.
@@ -44,7 +57,18 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
     let Some(world) = notes::world() else { return };
     let known = &mut lock(&world.log).reached_marks;
     known.insert(mark);
+    trigger(&world, Moment::Mark(mark), |pending| pending.is_triggered_by(mark, known));
+}
 
+/// The present task begins a write to the database.
+pub(crate) fn on_write() {
+    if let Some(world) = notes::world() {
+        trigger(&world, Moment::Write, PendingFault::is_triggered_by_write);
+    }
+}
+
+/// Begins the first pending fault that takes this moment, on the present task's node.
+fn trigger(world: &World, moment: Moment, takes_moment: impl Fn(&PendingFault) -> bool) {
     let Some(process) = notes::current_process().filter(|process| process.machine < world.founders) else { return };
     let is_ready = |pending: &PendingFault| {
         pending.hit.is_none() && pending.earliest_at <= world.now() && pending.spared_machine != Some(process.machine)
@@ -53,14 +77,14 @@ pub(crate) fn on_mark_reached(mark: &'static str) {
     let Some((cause, pending)) = aims
         .0
         .iter_mut()
-        .find(|(_, pending)| is_ready(pending) && pending.is_triggered_by(mark, known))
+        .find(|(_, pending)| is_ready(pending) && takes_moment(pending))
     else {
         return;
     };
 
     // The node stands still until the scenario's task has begun the fault.
     process.fault_gate.set(*cause, true);
-    pending.hit = Some((mark, process));
+    pending.hit = Some((moment, process));
     pending.waker.wake_by_ref();
 }
 
@@ -91,11 +115,15 @@ impl Cluster {
         };
         poll_fn(|cx| if is_hit() { Poll::Ready(()) } else { due.as_mut().poll(cx) }).await;
 
-        let (mark, process) = lock(&world.pending_faults).0.remove(&cause)?.hit?;
+        let (moment, process) = lock(&world.pending_faults).0.remove(&cause)?.hit?;
         process.fault_gate.set(cause, false);
 
         let machine = process.machine;
-        world.log(machine, Event::Fault(format!("{} reaches the mark \"{mark}\".", name(machine))));
+        let line = match moment {
+            Moment::Mark(mark) => format!("{} reaches the mark \"{mark}\".", name(machine)),
+            Moment::Write => format!("{} begins a write to the database.", name(machine)),
+        };
+        world.log(machine, Event::Fault(line));
         Some(machine)
     }
 }

@@ -18,6 +18,7 @@ use driver::{ChildId, Runtime};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 
+use crate::aims::Activity;
 use crate::failure::Promise;
 use crate::gate::Gate;
 use crate::log::Event;
@@ -27,6 +28,8 @@ use crate::platform::{Task, WALL_CLOCK_START};
 use crate::world::{World, lock, rng_stream, to_micros};
 
 const MILLION: i128 = 1_000_000;
+/// How many waits of a task a delay may strike. Otherwise an endless loop would leave no delay for a short task.
+const DELAYABLE_WAITS: u8 = 4;
 
 /// The clocks of a machine. Times are in microseconds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -167,13 +170,43 @@ struct Spawned {
     number: u64,
     slot: Slot,
     owner: Option<Owner>,
+    /// `None` unless a child has spawned the task.
+    lateness: Option<Lateness>,
+}
+
+/// Lets a [`Fault::Delay`](crate::Fault::Delay) hold a task back once the thing that it awaits is ready.
+#[derive(Default)]
+struct Lateness {
+    polls: u8,
+    delay: Option<Task>,
+}
+
+impl Lateness {
+    fn poll_due(&mut self, process: &Process, cx: &mut Context<'_>) -> Poll<()> {
+        if self.delay.is_none()
+            && (1..=DELAYABLE_WAITS).contains(&self.polls)
+            && process.world.has_armed_delay()
+            && let Some(owner) = notes::current_owner()
+        {
+            let sort = format!("task of {}", owner.1);
+            self.delay = process.world.delay(process.machine, &sort, "one of its tasks", Duration::MAX);
+        }
+
+        if let Some(delay) = &mut self.delay {
+            ready!(delay.as_mut().poll(cx));
+        }
+
+        self.delay = None;
+        self.polls = self.polls.saturating_add(1);
+        Poll::Ready(())
+    }
 }
 
 impl Future for Spawned {
     type Output = ();
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let Self { process, slot, owner, .. } = self.get_mut();
+        let Self { process, slot, owner, lateness, .. } = self.get_mut();
         process.world.interrupt.pass_on();
         if process.is_killed() {
             return Poll::Pending;
@@ -183,7 +216,12 @@ impl Future for Spawned {
         ready!(process.paused.poll_open(cx));
         let Some(mut task) = lock(slot).take() else { return Poll::Ready(()) };
         let outer = notes::replace_owner(owner.take());
-        let polled = notes::with_process(process, || panics::poll_catching_panic(Pin::new(&mut task), cx));
+        let polled = notes::with_process(process, || {
+            if let Some(lateness) = lateness {
+                ready!(lateness.poll_due(process, cx));
+            }
+            panics::poll_catching_panic(Pin::new(&mut task), cx)
+        });
         *owner = notes::replace_owner(outer);
         panics::log(&process.world);
 
@@ -236,11 +274,18 @@ impl Runtime for Process {
         let slot: Slot = Arc::new(Mutex::new(Some(Box::pin(future))));
         tasks.waiting.insert(number, slot.clone());
         drop(tasks);
+
+        let owner = notes::current_owner();
+        if let Some((hub, child)) = owner.as_deref() {
+            self.world.note_activity(Activity::Task, hub, child, Duration::ZERO);
+        }
+
         self.world.platform.spawn(Box::pin(Spawned {
             process: self.clone(),
             number,
             slot,
-            owner: notes::current_owner(),
+            lateness: owner.is_some().then(Lateness::default),
+            owner,
         }));
     }
 

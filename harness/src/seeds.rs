@@ -135,6 +135,7 @@ impl Case {
             ("s", number) => number.parse().ok().map(DrawnEvent::StoreFault),
             ("h", number) => number.parse().ok().map(DrawnEvent::HostFault),
             ("c", number) => number.parse().ok().map(DrawnEvent::CallFault),
+            ("w", number) => number.parse().ok().map(DrawnEvent::Delay),
             ("d", "") => Some(DrawnEvent::Outage),
             ("o", number) => number.parse().ok().map(DrawnEvent::Operation),
             _ => None,
@@ -158,6 +159,7 @@ fn format_events(events: impl Iterator<Item = DrawnEvent>) -> String {
         DrawnEvent::StoreFault(number) => format!("s{number}"),
         DrawnEvent::HostFault(number) => format!("h{number}"),
         DrawnEvent::CallFault(number) => format!("c{number}"),
+        DrawnEvent::Delay(number) => format!("w{number}"),
         DrawnEvent::Outage => "d".to_owned(),
         DrawnEvent::Operation(number) => format!("o{number}"),
     });
@@ -177,7 +179,7 @@ mod tests {
 
     #[test]
     fn cases_round_trip_through_text() {
-        for text in ["7:v4", "7:v4:0:", "7:v4:2:f1,f10,s0,h2,c4,d,o3"] {
+        for text in ["7:v4", "7:v4:0:", "7:v4:2:f1,f10,s0,h2,c4,w5,d,o3"] {
             assert_eq!(Case::parse(text).unwrap().to_string(), text);
         }
         for text in ["", "x", "7", "7:0:f1", "7:v4:0", "7:v4:0:g1", "7:v4:0:f", "7:v4:0:é", "7:v4:0:,"] {

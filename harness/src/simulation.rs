@@ -527,7 +527,7 @@ impl Search {
             .events(failed.uses_store)
             .map(|(event, _)| event)
             .filter(|event| match event {
-                DrawnEvent::CallFault(_) => failed.struck_faults.contains_key(event),
+                DrawnEvent::CallFault(_) | DrawnEvent::Delay(_) => failed.struck_faults.contains_key(event),
                 _ => true,
             });
         let operations = (0..failed.operation_count).map(DrawnEvent::Operation);

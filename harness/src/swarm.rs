@@ -14,6 +14,7 @@ pub(crate) const MAX_MIXED_FAMILIES: usize = 10;
 const FIRST: &[Fault] = &[
     Fault::FailedCall,
     Fault::Clock,
+    Fault::Delay,
     Fault::Pause,
     Fault::Crash,
     Fault::LostReplies,

@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::aims::Activities;
 use crate::child_calls::CallFaults;
+use crate::delays::Delays;
 use crate::failure::{Promise, Violation};
 use crate::history::History;
 use crate::interrupt::Interrupt;
@@ -54,6 +55,7 @@ pub(crate) struct World {
     pub(crate) pending_faults: Mutex<PendingFaults>,
     pub(crate) activities: Mutex<Activities>,
     pub(crate) call_faults: Mutex<CallFaults>,
+    pub(crate) delays: Mutex<Delays>,
     /// The children that fail after their next callback.
     pub(crate) doomed_children: Mutex<BTreeSet<(HubId, ChildId)>>,
     pub(crate) log: Arc<Mutex<Log>>,
@@ -97,6 +99,7 @@ impl World {
             pending_faults: Mutex::default(),
             activities: Mutex::default(),
             call_faults: Mutex::default(),
+            delays: Mutex::default(),
             doomed_children: Mutex::default(),
             log,
             keeps_events,

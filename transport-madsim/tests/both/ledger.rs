@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub::Partition;
 use process_hub::core::config::Migration;
 use process_hub::core::spec::ChildSpec;
 use process_hub::{Child, ChildError, Context, SpecExt, State};
@@ -190,4 +191,23 @@ fn unconditional_writes_lose_payments_in_partitions() {
         .try_run(|cluster| payday(cluster, Some(Bug::Overwrites)))
         .unwrap_err();
     assert_eq!((failure.promise, failure.events), (Promise::NoCallLost, failure.drawn));
+}
+
+/// A quorum lets only one instance serve. So only a write that is already on its way can overwrite a successor's.
+#[test]
+fn the_default_seeds_find_an_unfenced_write_under_a_quorum() {
+    let simulation = Simulation::of(|hub| hub.child::<Ledger>())
+        .hub(|config| config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true })
+        .faults(Faults::any())
+        .shrink_runs(0);
+
+    let failure = simulation
+        .clone()
+        .try_run(|cluster| payday(cluster, Some(Bug::Overwrites)))
+        .unwrap_err();
+    println!("{failure}");
+    assert_eq!(failure.promise, Promise::NoCallLost);
+    assert!(failure.story.iter().any(|line| line.contains("begins a write to the database")), "{failure}");
+
+    simulation.case(&failure.case).run(|cluster| payday(cluster, None));
 }

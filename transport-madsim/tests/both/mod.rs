@@ -6,6 +6,7 @@
 mod aims;
 mod child_calls;
 mod coverage;
+mod delays;
 mod direct;
 pub(crate) mod durable;
 mod families;
