@@ -16,6 +16,7 @@ use crate::coverage::Coverage;
 use crate::failure::Violation;
 use crate::faults::{DrawnEvent, Fault};
 use crate::paths::PathCoverage;
+use crate::platform::WALL_CLOCK_START;
 use crate::story::LineKind;
 use crate::transcript::Transcript;
 
@@ -111,27 +112,73 @@ pub(crate) fn format_encoded(value: &[u8]) -> String {
     }
 }
 
+/// Formats a span in whole milliseconds, unless it is shorter than one.
+pub(crate) fn format_span(span: Duration) -> String {
+    match span.subsec_millis() {
+        0 if span.is_zero() => "0s".to_owned(),
+        0 if span.as_secs() == 0 => format!("{span:?}"),
+        millis => format!("{:?}", Duration::new(span.as_secs(), millis * 1_000_000)),
+    }
+}
+
+/// Formats serde's form of a `Duration` or a `SystemTime`. A time counts from the run's start, as the story's lines do.
+fn format_time(value: &Value) -> Option<String> {
+    let fields = value.as_object().filter(|fields| fields.len() == 2)?;
+    let span = |secs: &str, nanos: &str| {
+        Duration::from_secs(fields.get(secs)?.as_u64()?).checked_add(Duration::from_nanos(fields.get(nanos)?.as_u64()?))
+    };
+
+    if let Some(time) = span("secs_since_epoch", "nanos_since_epoch") {
+        return Some(format!("wall clock {:.3} s", time.as_secs_f64() - WALL_CLOCK_START.as_secs_f64()));
+    }
+    span("secs", "nanos").map(format_span)
+}
+
 /// Formats a value roughly like Rust code, such as `Pay { id: 3 }`. Long lists are truncated.
+///
+/// An encoded `()` equals an encoded `None`. A variant often holds either, so it shows a word that fits both.
 pub(crate) fn format_value(value: &Value) -> String {
     const MAX_ITEMS: usize = 8;
 
+    if let Some(time) = format_time(value) {
+        return time;
+    }
+
+    let part = |value: &Value| if value.is_null() { "None".to_owned() } else { format_value(value) };
     let list = |items: &mut dyn ExactSizeIterator<Item = String>| {
         let more = (items.len() > MAX_ITEMS).then(|| format!("and {} more", items.len() - MAX_ITEMS));
         items.take(MAX_ITEMS).chain(more).collect::<Vec<_>>().join(", ")
     };
     match value {
         Value::Null => "()".to_owned(),
-        Value::Array(items) => format!("[{}]", list(&mut items.iter().map(format_value))),
+        Value::Array(items) => format!("[{}]", list(&mut items.iter().map(part))),
         Value::Object(fields) => match fields.iter().next() {
             Some((variant, inner)) if fields.len() == 1 && variant.starts_with(char::is_uppercase) => match inner {
-                Value::Object(_) => format!("{variant} {}", format_value(inner)),
+                Value::Null => format!("{variant}(nothing)"),
+                Value::Object(_) if format_time(inner).is_none() => format!("{variant} {}", format_value(inner)),
                 _ => format!("{variant}({})", format_value(inner)),
             },
-            _ => format!(
-                "{{ {} }}",
-                list(&mut fields.iter().map(|(name, value)| format!("{name}: {}", format_value(value))))
-            ),
+            // The macro's variants are in lower case.
+            Some((name, Value::Null)) if fields.len() == 1 => format!("{{ {name}: nothing }}"),
+            _ => format!("{{ {} }}", list(&mut fields.iter().map(|(name, value)| format!("{name}: {}", part(value))))),
         },
         other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::UNIX_EPOCH;
+
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn times_and_absent_values_are_readable() {
+        let due = UNIX_EPOCH + WALL_CLOCK_START + Duration::from_millis(12_345);
+        assert_eq!(format_value(&json!({ "Wake": due })), "Wake(wall clock 12.345 s)");
+        assert_eq!(format_value(&json!([Duration::from_micros(1_500_007), null])), "[1.5s, None]");
+        assert_eq!(format_value(&json!(Ok::<Option<u8>, ()>(None))), "Ok(nothing)");
     }
 }

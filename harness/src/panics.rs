@@ -34,6 +34,8 @@ thread_local! {
     /// `STRAYS`.
     static POLLING: Cell<bool> = const { Cell::new(false) };
     static STRAYS: Cell<u64> = const { Cell::new(0) };
+    /// The run's first panic, with the name of its child. Later panics are often its consequences.
+    static FIRST: RefCell<Option<Violation>> = const { RefCell::new(None) };
     /// The message and the source location of this thread's last panic.
     static LAST: RefCell<(String, Option<String>)> = const { RefCell::new((String::new(), None)) };
 }
@@ -68,6 +70,9 @@ pub(crate) fn install_hook(silent: bool) {
                     text: message.clone(),
                     source_location: location.clone(),
                 };
+                let who = notes::current_owner().map_or_else(|| "a task".to_owned(), |owner| owner.1.to_string());
+                let first = Violation { text: format!("{who} panicked: {message}"), ..violation.clone() };
+                let _ = FIRST.try_with(|slot| _ = slot.borrow_mut().get_or_insert(first));
                 let _ = UNLOGGED.try_with(|all| {
                     all.borrow_mut()
                         .push((notes::current_process().map(|it| it.machine), violation))
@@ -121,6 +126,22 @@ pub(crate) fn log_fatal(log: &mut Log) {
         let line = format!("A task panics at {}: {text}.", place.unwrap_or_default());
         log.push(log.end, 0, Event::Custom(LineKind::Failure, line));
     }
+}
+
+pub(crate) fn has_any() -> bool {
+    LAST.with_borrow(|(_, location)| location.is_some())
+}
+
+/// The run's first panic.
+pub(crate) fn first() -> Violation {
+    FIRST.with_borrow(Clone::clone).unwrap_or_else(|| {
+        let (message, source_location) = last();
+        Violation {
+            promise: Promise::NoPanic,
+            text: format!("a task panicked: {message}"),
+            source_location,
+        }
+    })
 }
 
 pub(crate) fn last() -> (String, Option<String>) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::cluster::{Cluster, WAIT_TIMEOUT};
-use crate::failure::{Promise, Violation};
+use crate::failure::Promise;
 use crate::faults::{DrawnEvent, Fault, Faults, Plan};
 use crate::history::ClusterFault;
 use crate::hosts::HostSpec;
@@ -290,9 +290,7 @@ impl Runner {
             }
 
             // Check for panics again, because injected faults and spawned tasks can outlast the scenario.
-            if has_faults || panics::spawned_task_panics() > 0 {
-                self.check_panics(cluster);
-            }
+            self.check_panics(cluster);
         });
 
         poll_fn(|cx| {
@@ -303,9 +301,7 @@ impl Runner {
                 return Poll::Ready(());
             }
 
-            if panics::spawned_task_panics() > 0 {
-                self.check_panics(cluster);
-            }
+            self.check_panics(cluster);
             if cluster.injecting.load(Ordering::Relaxed) && faults.as_mut().poll(cx).is_ready() {
                 cluster.injecting.store(false, Ordering::Relaxed);
             }
@@ -315,23 +311,18 @@ impl Runner {
         .await;
     }
 
+    /// Ends the run if a child, a handler or a spawned task has panicked. A panic that the user's code has caught
+    /// does not count.
     fn check_panics(&self, cluster: &Cluster) {
-        let count = cluster.panics() + panics::spawned_task_panics();
-        let (last, place) = panics::last();
-        if count > 0 && !self.may_panic {
-            let who = if panics::spawned_task_panics() > 0 {
-                "children, handlers or spawned tasks"
-            } else {
-                "children or handlers"
-            };
-            let text =
-                format!("{who} panicked {count} times, last with \"{last}\": if they may, say so with `may_panic()`");
-            lock(&cluster.world.log).record_violation(Violation {
-                promise: Promise::NoPanic,
-                text: text.clone(),
-                source_location: place,
-            });
-            panic!("{text}");
+        if self.may_panic {
+            return;
+        }
+
+        // Counting takes time, so a run without any panic skips it.
+        if panics::has_any() && cluster.panics() + panics::spawned_task_panics() > 0 {
+            let first = panics::first();
+            lock(&cluster.world.log).record_violation(first.clone());
+            panic!("{}", first.text);
         }
     }
 }

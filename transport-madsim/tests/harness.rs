@@ -169,7 +169,7 @@ mod simulated {
 
         let panic_text =
             panic_message(&*catch_unwind(AssertUnwindSafe(|| simulation.run(scenario))).expect_err("a child broke"));
-        assert!(panic_text.starts_with("children or handlers panicked 1 times"), "{panic_text}");
+        assert!(panic_text.starts_with("c panicked: "), "{panic_text}");
     }
 
     #[test]

@@ -22,7 +22,7 @@ fn assert_explained(bug: Bug, faults: Faults, cause: &[&str]) {
 
     let report = result.unwrap_err().to_string();
     println!("{report}");
-    assert!(cause.iter().all(|words| report.contains(words)), "{report}");
+    assert!(cause.iter().all(|words| report.contains(words)) && report.lines().count() <= 42, "{report}");
 }
 
 #[test]
@@ -37,7 +37,11 @@ fn a_method_that_is_not_idempotent() {
 
 #[test]
 fn a_field_that_serde_skips() {
-    assert_explained(Bug::SkipsField, Faults::planned(), &["DIFFERENT STATE", "has become `recent_trips: {}`"]);
+    assert_explained(
+        Bug::SkipsField,
+        Faults::planned(),
+        &["differs after its handover", "has become `recent_trips: {}`"],
+    );
 }
 
 #[test]

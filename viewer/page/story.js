@@ -50,9 +50,11 @@ function showStory() {
     const item = make('li'), button = make('button');
     button.append(make('span', `${(line.t / 1e6).toFixed(3)} s`, 't'), make('span', line.text, line.fault ? 'fault' : ''));
     button.addEventListener('click', () => { if (run !== runs[0]) turn(); choose(run.place(line.step), true); around(run.at); });
+    if (line.cause) button.append(make('span', 'likely cause', 'cause'));
     item.append(button);
     $('lines').append(item);
   }
+  $('lines').querySelector('.cause')?.scrollIntoView({ block: 'nearest' });
 }
 
 // A test usually finds the damage long after the fault, so the page opens at the first fault.

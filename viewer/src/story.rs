@@ -24,11 +24,21 @@ pub struct Line {
     pub text: String,
     /// Whether the line describes a fault. The page highlights such lines.
     pub fault: bool,
+    /// Whether the line is a likely cause of the failure. The page makes such lines stand out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cause: bool,
 }
 
 impl Story {
     /// Adds a [`Line`].
     pub fn push(&mut self, t: u64, step: u64, text: &str, fault: bool) {
-        self.lines.push(Line { t, step, text: text.to_owned(), fault });
+        self.lines.push(Line { t, step, text: text.to_owned(), fault, cause: false });
+    }
+
+    /// Marks the latest line as a likely cause of the failure.
+    pub fn mark_last_as_cause(&mut self) {
+        if let Some(line) = self.lines.last_mut() {
+            line.cause = true;
+        }
     }
 }

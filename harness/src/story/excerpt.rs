@@ -1,37 +1,32 @@
 //! Chooses the lines of a story that the report prints.
 
-use std::collections::BTreeSet;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::folding::fold;
-use super::subject::{Subject, casts, peers_of};
+use super::subject::{Cast, Subject, casts, peers_of, words};
 use super::{Line, LineKind};
 
-/// A report has this many lines if the story has them, and more only for the lines that are always kept.
-const USUAL_LINES: usize = 60;
-const LAST_LINES: usize = 4;
+/// With its headline and its closing lines, a report then has about forty lines.
+const MAX_LINES: usize = 34;
+const LAST_LINES: usize = 3;
 /// The lines that are kept whichever child they concern.
-const RESERVED_LINES: [(LineKind, usize); 4] =
-    [(LineKind::Fault, 24), (LineKind::Scenario, 8), (LineKind::NodeNote, 4), (LineKind::Failure, 4)];
-/// The least room for the messages of the subject's children.
-const MESSAGE_LINES: usize = 32;
-/// The limit on each group of vital lines, for the subject's children and again for their peers. A shrunk run seldom
-/// reaches it.
-const MAX_VITAL_LINES: usize = 50;
+const RESERVED_LINES: [(LineKind, usize); 3] =
+    [(LineKind::Failure, 2), (LineKind::Scenario, 2), (LineKind::NodeNote, 2)];
+/// The room for each group of lines in the first pass. Any group can take the room that remains, except timers.
+const GROUP_LINES: usize = 6;
+/// How many fields that differ after a handover the report names.
+const MAX_FIELDS: usize = 2;
 /// How many children the closing remark names.
 const MAX_NAMES: usize = 6;
 
 pub(super) struct Excerpt {
     pub(super) lines: Vec<Line>,
+    /// The events that most likely show the cause.
+    pub(super) cause: Vec<usize>,
     /// Says how much is left out.
     pub(super) remark: Option<String>,
 }
-
-/// The lines that the story always keeps of the children that it follows. Each group has a limit of its own, so that
-/// timers cannot crowd a handover out.
-const VITAL: [&[LineKind]; 2] = [
-    &[LineKind::Milestone, LineKind::Failure, LineKind::FailedCall, LineKind::Fault],
-    &[LineKind::Belonging, LineKind::Routine],
-];
 
 pub(super) fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -> Excerpt {
     let casts = casts(lines, children);
@@ -73,28 +68,55 @@ pub(super) fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -
             .unwrap_or(visible.len() - place)
     };
     let mut places = Vec::from_iter(0..visible.len());
-    places.sort_by_cached_key(|place| (kind(visible[*place]) == LineKind::Echo, distance(*place)));
+    places.sort_by_cached_key(|place| (kind(visible[*place]) == LineKind::Echo, distance(*place), Reverse(*place)));
 
     let mut choice = Choice {
         rest: places.into_iter().map(|place| visible[place]).collect(),
         kept: BTreeSet::new(),
     };
-    let last = Vec::from_iter(visible.iter().copied().filter(|at| is_related(*at)).rev().take(LAST_LINES));
-    choice.keep(usize::MAX, |at| subject.value_lines.contains(&at) || last.contains(&at));
+    let last_of = |count, is_wanted: &dyn Fn(usize) -> bool| {
+        let steps = visible.iter().copied().filter(|at| kind(*at) != LineKind::Remark);
+        Vec::from_iter(steps.filter(|at| is_wanted(*at)).rev().take(count))
+    };
+
+    let last = last_of(LAST_LINES, &is_related);
+    choice.keep(MAX_LINES, |at| last.contains(&at));
+    choice.keep(MAX_LINES, |at| subject.value_lines.contains(&at) && kind(at) != LineKind::Remark);
+
+    // Such a difference is often harmless, and then occurs at each move. So each field is named once.
+    let mut remarks = Vec::from_iter(choice.rest.extract_if(.., |at| kind(*at) == LineKind::Remark));
+    remarks.retain(|at| is_related(*at));
+    remarks.sort_by_key(|at| !concerns_subject(*at));
+    let mut fields = BTreeSet::new();
+    remarks.retain(|at| fields.insert(lines[*at].text.split('`').nth(1).and_then(|value| words(value).next())));
+    choice.kept.extend(remarks.into_iter().take(MAX_FIELDS));
+
     for (reserved, count) in RESERVED_LINES {
-        // A fault that names a child counts among that child's lines.
-        choice.keep(count, |at| kind(at) == reserved && (reserved != LineKind::Fault || casts[at].actor.is_none()));
+        choice.keep(count, |at| kind(at) == reserved);
     }
 
-    for kinds in VITAL {
-        choice.keep(MAX_VITAL_LINES, |at| kinds.contains(&kind(at)) && acts(at, &subject.children));
-    }
-    choice.keep(choice.room().max(MESSAGE_LINES), concerns_subject);
-    for kinds in VITAL {
-        choice.keep(MAX_VITAL_LINES, |at| kinds.contains(&kind(at)) && acts(at, &subject.peers));
-    }
-    choice.keep(choice.room(), |at| acts(at, &subject.peers));
-    choice.keep(choice.room(), is_related);
+    let touching = touching_faults(lines, &casts, &subject.children);
+    let is_vital = |at| matches!(kind(at), LineKind::Milestone | LineKind::Failure | LineKind::FailedCall);
+    let is_own = |at| acts(at, &subject.children);
+    let last_acts = last_of(LAST_LINES, &is_own);
+    choice.keep(LAST_LINES, |at| last_acts.contains(&at));
+    choice.keep(GROUP_LINES, |at| touching.contains(&at));
+    choice.keep(GROUP_LINES, |at| is_vital(at) && is_own(at));
+    choice.keep(GROUP_LINES / 2, |at| kind(at) == LineKind::Belonging && is_own(at));
+    choice.keep(GROUP_LINES / 2, |at| is_vital(at) && acts(at, &subject.peers));
+    choice.keep(GROUP_LINES, |at| kind(at) != LineKind::Belonging && concerns_subject(at));
+    choice.keep(GROUP_LINES, |at| kind(at) == LineKind::Fault);
+
+    let is_short = choice.rest.iter().filter(|at| is_related(**at)).count() <= choice.room();
+    let may_fill = |at| is_short || kind(at) != LineKind::Belonging;
+    choice.keep(MAX_LINES, |at| may_fill(at) && concerns_subject(at));
+    choice.keep(MAX_LINES, |at| may_fill(at) && acts(at, &subject.peers));
+    choice.keep(MAX_LINES, |at| may_fill(at) && is_related(at));
+
+    // Shrinking has left the faults that the failure needs. The first has met the children in the middle of something.
+    let fault = choice.kept.iter().copied().find(|at| touching.contains(at));
+    let act = fault.and_then(|fault| choice.kept.range(..fault).copied().rfind(|at| is_own(*at)));
+    let cause = act.into_iter().chain(fault).map(|at| lines[at].event).collect();
 
     let with_remark = |at: &usize| {
         let mut line = lines[*at].clone();
@@ -103,8 +125,32 @@ pub(super) fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -
     };
     Excerpt {
         lines: choice.kept.iter().map(with_remark).collect(),
-        remark: remark(&subject, choice.rest.len()),
+        cause,
+        remark: remark(&subject, visible.len() - choice.kept.len()),
     }
+}
+
+/// The faults that name one of `children`, or the node on which such a child has acted last, or no node at all.
+fn touching_faults(lines: &[Line], casts: &[Cast<'_>], children: &BTreeSet<&str>) -> BTreeSet<usize> {
+    let is_node = |word: &&str| word.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok());
+    let mut hosts = BTreeMap::new();
+    let mut touching = BTreeSet::new();
+    for (at, (line, cast)) in lines.iter().zip(casts).enumerate() {
+        let nodes = Vec::from_iter(words(&line.text).filter(is_node));
+        if line.kind == LineKind::Fault {
+            let hits_a_host = nodes.is_empty() || hosts.values().any(|host| nodes.contains(host));
+            if !cast.mentioned.is_disjoint(children) || cast.parties.is_empty() && hits_a_host {
+                touching.insert(at);
+            }
+        } else if let Some(child) = cast
+            .actor
+            .filter(|child| children.contains(child) && line.text.starts_with(child))
+        {
+            hosts.extend(nodes.first().map(|node| (child, *node)));
+        }
+    }
+
+    touching
 }
 
 struct Choice {
@@ -115,11 +161,12 @@ struct Choice {
 
 impl Choice {
     fn keep(&mut self, count: usize, is_wanted: impl Fn(usize) -> bool) {
+        let count = count.min(self.room());
         self.kept.extend(self.rest.extract_if(.., |at| is_wanted(*at)).take(count));
     }
 
     fn room(&self) -> usize {
-        USUAL_LINES.saturating_sub(self.kept.len())
+        MAX_LINES.saturating_sub(self.kept.len())
     }
 }
 
@@ -168,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_short_story_is_printed_whole() {
-        for len in [0, 1, USUAL_LINES] {
+        for len in [0, 1, MAX_LINES] {
             assert_eq!(kept(&story(len, &[]), "it fails").len(), len);
         }
     }
@@ -184,7 +231,7 @@ mod tests {
         ];
 
         let kept = kept(&story(1_000, &special), "m45 of rent is not in \"a b\"");
-        assert_eq!(kept.len(), USUAL_LINES);
+        assert_eq!(kept.len(), MAX_LINES);
         assert!([200, 300, 399, 400, 401, 500, 600, 999].iter().all(|at| kept.contains(at)), "{kept:?}");
     }
 
@@ -213,6 +260,35 @@ mod tests {
         for (kind, count) in RESERVED_LINES {
             assert_eq!(excerpt.iter().filter(|line| line.kind == kind).count(), count);
         }
+    }
+
+    #[test]
+    fn a_busy_child_keeps_its_last_acts_and_its_own_fault_within_the_limit() {
+        let mut lines = story(900, &[]);
+        for (at, line) in lines.iter_mut().enumerate().take(800) {
+            (line.kind, line.text) = match at % 4 {
+                _ if at == 301 => (Fault, "n2 is paused.".to_owned()),
+                0 => (Milestone, format!("rent on n2 gets gap {at}.")),
+                1 => (Fault, format!("n3 has fault {at}.")),
+                _ => (Belonging, format!("rent on n2 sets timer t{at}.")),
+            };
+        }
+
+        let excerpt = choose(&lines, "rent is stuck", &["rent"].into());
+        let kept = Vec::from_iter(excerpt.lines.iter().map(|line| line.event));
+        assert!(kept.len() == MAX_LINES && kept.contains(&799), "{kept:?}");
+        assert!(excerpt.lines.iter().filter(|line| line.kind == Belonging).count() <= GROUP_LINES);
+        assert_eq!(excerpt.cause.last(), Some(&301));
+    }
+
+    #[test]
+    fn a_field_that_differs_at_each_move_is_named_once() {
+        let special = [
+            (1, Remark, "rent on n1 differs: `cache: 1` has become `cache: 0`."),
+            (2, Remark, "rent on n2 differs: `cache: 2` has become `cache: 0`."),
+            (3, Remark, "rent on n2 differs: `sum: 2` has become `sum: 0`."),
+        ];
+        assert_eq!(kept(&story(5, &special), "rent fails"), [0, 2, 3, 4]);
     }
 
     #[test]

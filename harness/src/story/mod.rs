@@ -22,7 +22,7 @@ use std::path::Path;
 use std::time::Duration;
 
 pub(crate) use self::narrator::Narrator;
-use crate::failure::Failure;
+use crate::failure::{Failure, Promise};
 use crate::log::{Event, Log};
 use crate::run::Runner;
 use crate::seeds::Case;
@@ -42,6 +42,8 @@ pub(crate) enum LineKind {
     NodeNote,
     /// A handover, a takeover, a gap, the end of a watch, or the loss of a state, a timer or a task.
     Milestone,
+    /// A field differs after a handover, which may be harmless.
+    Remark,
     /// A child starts or stops.
     Routine,
     /// A child uses a timer, or begins a watch or a subscription.
@@ -75,19 +77,27 @@ impl fmt::Display for Line {
 
 /// Fills in the story of a failure, and writes the run's HTML page into `dir` if one is given.
 pub(crate) fn add_to(failure: &mut Failure, log: &Log, case: &Case, runner: &Runner, dir: Option<&Path>) {
-    let lines = lines(log);
+    let mut lines = lines(log);
+    if failure.promise == Promise::NoPanic {
+        // The run notices a panic a little later, and the lines since then are only its consequences.
+        let first_panic = lines
+            .iter()
+            .position(|line| line.kind == LineKind::Failure && line.text.contains(" panics"));
+        lines.truncate(first_panic.map_or(lines.len(), |at| at + 1));
+    }
+
     let children: BTreeSet<&str> = log.children.iter().map(|id| id.as_str()).collect();
     let excerpt = excerpt::choose(&lines, &failure.message, &children);
 
     failure.story = lines.iter().map(Line::to_string).collect();
     failure.excerpt = excerpt.lines.iter().map(Line::to_string).collect();
-    failure.excerpt.extend(excerpt.remark);
+    failure.excerpt.extend(excerpt.remark.clone());
     if !case.is_recorded() {
         let remark = "(This run uses the direct paths, so the story lacks some messages between children.)";
         failure.excerpt.push(remark.to_owned());
     }
 
-    failure.page = dir.map(|dir| page::write_page(failure, log, &excerpt.lines, runner, dir));
+    failure.page = dir.map(|dir| page::write_page(failure, log, &excerpt, runner, dir));
 }
 
 fn lines(log: &Log) -> Vec<Line> {

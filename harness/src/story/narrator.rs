@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Debug, Display};
 use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
 
 use bytes::Bytes;
 use driver::core::driver::{ChildEvent, DropCause, Effect, Effects, Input};
@@ -13,7 +14,7 @@ use driver::{ChildId, ChildSpec, HubId, StopReason};
 use super::LineKind;
 use super::states::{Answers, differences};
 use crate::history::hands_over;
-use crate::log::Event;
+use crate::log::{Event, format_span};
 use crate::notes;
 use crate::platform::name;
 use crate::process::Process;
@@ -88,6 +89,7 @@ impl Narrator {
         let (kind, act) = match topic {
             Topic::Event(event) => (LineKind::Traffic, format!("{act}: {}", text(event))),
             Topic::Loss | Topic::WatchEnd(..) => (LineKind::Milestone, act.to_string()),
+            Topic::Timer(span) => (LineKind::Belonging, round_span(&act.to_string(), span)),
             _ => (LineKind::Belonging, act.to_string()),
         };
         process.world.narrate(process.machine, child, kind, act);
@@ -99,8 +101,8 @@ impl Narrator {
             self.states.insert(child.clone(), state);
         } else if let Some(before) = self.states.get(child) {
             for difference in differences(before, &state) {
-                let act = format_args!("has a DIFFERENT STATE after its handover: {difference}");
-                process.world.narrate(process.machine, child, LineKind::Milestone, act);
+                let act = format_args!("differs after its handover, perhaps by design: {difference}");
+                process.world.narrate(process.machine, child, LineKind::Remark, act);
             }
         }
     }
@@ -156,7 +158,7 @@ impl Narrator {
     fn answered(&mut self, process: &Process, spec: &ChildSpec, message: &str, reply: String) {
         tell(process, spec, LineKind::Answer, format_args!("answers {message} with {reply}"));
         if let Some(before) = self.answers.entry(spec.id.clone()).or_default().record(message, reply) {
-            let act = format_args!("gives a DIFFERENT ANSWER after its handover: before, the reply was {before}");
+            let act = format_args!("gives another answer after its handover: before, the reply was {before}");
             tell(process, spec, LineKind::Milestone, act);
         }
     }
@@ -229,7 +231,27 @@ fn tell(process: &Process, spec: &ChildSpec, kind: LineKind, act: impl Display) 
     }
 }
 
+/// Rounds the span with which the driver ends its sentence about a timer.
+fn round_span(act: &str, span: Duration) -> String {
+    let Some(start) = act.strip_suffix(&format!("{span:?}")) else { return act.to_owned() };
+    match start.strip_suffix("for ") {
+        Some(start) if span.is_zero() => format!("{start}to fire at once"),
+        _ => format!("{start}{}", format_span(span)),
+    }
+}
+
 /// Formats a message, a reply, an event or a state.
 fn text(bytes: &Bytes) -> String {
     Content::of_bytes(bytes).text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_timer_has_a_round_span() {
+        assert_eq!(round_span("sets timer 0 for 0ns", Duration::ZERO), "sets timer 0 to fire at once");
+        assert_eq!(round_span("due in 7.686362s", Duration::from_micros(7_686_362)), "due in 7.686s");
+    }
 }

@@ -11,7 +11,8 @@ use driver::core::{Lane, Node};
 use driver::record::Piece;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
-use super::{Line, LineKind};
+use super::LineKind;
+use super::excerpt::Excerpt;
 use crate::failure::Failure;
 use crate::log::{Event, Log};
 use crate::platform::name;
@@ -23,7 +24,7 @@ use crate::world::to_micros;
 pub(super) fn write_page(
     failure: &Failure,
     log: &Log,
-    excerpt: &[Line],
+    excerpt: &Excerpt,
     runner: &Runner,
     dir: &Path,
 ) -> Result<PathBuf, String> {
@@ -44,12 +45,15 @@ pub(super) fn write_page(
 
     let mut replay = Replay { recorder, nodes: BTreeMap::new(), in_flight: BTreeMap::new(), t: 0, lane: 0 };
     let mut story = Story::default();
-    let mut excerpt = excerpt.iter().peekable();
+    let mut lines = excerpt.lines.iter().peekable();
     for (number, (at, machine, event)) in log.events.iter().enumerate() {
         replay.t = to_micros(*at);
         replay.lane = lane(*machine);
-        if let Some(line) = excerpt.next_if(|line| line.event == number) {
+        if let Some(line) = lines.next_if(|line| line.event == number) {
             story.push(replay.t, replay.recorder.next_step(), &line.text, line.kind == LineKind::Fault);
+            if excerpt.cause.contains(&number) {
+                story.mark_last_as_cause();
+            }
         }
         replay.replay_event(event);
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Line, LineKind};
 
 /// The most lines that are kept because they mention a value from the failure's message.
-const MAX_VALUE_LINES: usize = 16;
+const MAX_VALUE_LINES: usize = 10;
 /// Up to this many lines of faults are probably all needed for the failure, so the story follows their children too.
 const FEW_FAULTS: usize = 8;
 

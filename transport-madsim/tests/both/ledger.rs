@@ -141,6 +141,8 @@ fn find(bug: Bug, promise: Promise) -> Box<Failure> {
         page.contains(&promise.to_string()) && page.contains("Pay { id: ") && page.contains("\"fate\":\"arrived\"")
     );
 
+    assert!(page.contains("cause&quot;:true") || page.contains("cause\":true"));
+
     let again = simulation()
         .case(&failure.case)
         .try_run(move |cluster| payday(cluster, Some(bug)))

@@ -96,7 +96,7 @@ fn a_long_story_keeps_its_subject_its_faults_and_the_tests_lines() {
     let failure = rooms().seeds(1..2).shrink_runs(0).try_run(scenario).unwrap_err();
     let report = failure.to_string();
     println!("{report}");
-    assert!(failure.story.len() > 200 && report.lines().count() < 75);
+    assert!(failure.story.len() > 200 && report.lines().count() <= 42);
 
     for words in
         ["A caller sends \"m15\"", ": the history stores m15", "\"m15\" is acknowledged", "The test restarts n2."]
@@ -226,6 +226,33 @@ fn a_story_names_the_message_of_an_ask_and_a_move_without_handover() {
 
     let report = probes(Faults::none()).try_run(scenario).unwrap_err().to_string();
     assert!(report.contains("A caller sends 77 to b") && report.contains("lacks `with_handover()`"), "{report}");
+}
+
+#[derive(Default)]
+struct Vase;
+
+#[process_hub::child(kind = "vase", derive(Clone))]
+impl Vase {
+    #[call]
+    fn knock(&mut self, knock: u8) {
+        assert!(knock == 0, "knock {knock} breaks the vase");
+    }
+}
+
+#[test]
+fn a_report_names_the_first_panic_and_ends_there() {
+    let scenario = async |cluster: Arc<Cluster>| {
+        let vase = cluster.hub(0).get_or_start::<Vase>("ming", ()).await.unwrap();
+        for knock in 0..3 {
+            let _ = vase.knock(knock).await;
+            cluster.sleep(Duration::from_secs(1)).await;
+        }
+    };
+
+    let simulation = Simulation::of(|hub| hub.child::<Vase>()).nodes(1).seeds(1..2);
+    let failure = simulation.try_run(scenario).unwrap_err();
+    assert_eq!(failure.message, "ming panicked: knock 1 breaks the vase");
+    assert!(failure.story.last().unwrap().ends_with("knock 1 breaks the vase."), "{failure}");
 }
 
 /// On `Greet(id)`, sends `Hello` as an ask to the child `id`.
