@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use driver::{Hub, HubBuilder, NodeHandle};
+use driver::{Hub, HubBuilder, NodeHandle, Partition};
 
 use crate::database::Database;
 use crate::failure::Promise;
@@ -23,6 +23,8 @@ use crate::world::{World, lock};
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long [`Cluster::until_async`] waits: twice the longest pause between retries of a message or an activity.
 const UNTIL_ASYNC_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long a run without faults waits for its hubs' quorums.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running cluster. Machine `i` runs the node `n{i+1}`.
 ///
@@ -282,6 +284,37 @@ impl Cluster {
                 self.give_up(limit, description);
             }
             self.sleep(Duration::from_millis(500).max(waited / 8)).await;
+        }
+    }
+
+    /// Waits until `done` returns true. Unlike [`Cluster::until_async`], this begins at once, and so suits a client that
+    /// polls during the faults. The pauses between its polls grow from a tenth of a second.
+    ///
+    /// # Panics
+    /// When `done` is still false two simulated minutes after the faults, or after the
+    /// `Simulation::wait_limit`. The panic message includes `description`.
+    pub async fn poll_until(&self, description: &str, mut done: impl AsyncFnMut() -> bool) {
+        let limit = self.plan.wait_limit.unwrap_or(WAIT_TIMEOUT);
+        let began = self.world.now();
+        let mut calm_since = began;
+        while !done().await {
+            let now = self.world.now();
+            if self.has_faults() {
+                calm_since = now;
+            } else if now - calm_since > limit {
+                self.give_up(limit, description);
+            }
+
+            self.sleep(Duration::from_millis(100).max((now - began) / 8)).await;
+        }
+    }
+
+    /// Waits until each hub with a quorum is ready. A test may be about a hub that never is, so this cannot fail.
+    pub(crate) async fn wait_for_quorums(&self) {
+        let waits = |hub: &Hub| !matches!(hub.config().partition, Partition::Divergence) && hub.readiness().is_err();
+        let deadline = self.world.now() + QUORUM_TIMEOUT;
+        while self.world.now() < deadline && self.running_nodes().iter().any(|node| node.alive().any(waits)) {
+            self.sleep(Duration::from_millis(5)).await;
         }
     }
 

@@ -268,6 +268,8 @@ impl Runner {
                 })
                 .await;
             cluster.injecting.store(true, Ordering::Relaxed);
+        } else {
+            cluster.wait_for_quorums().await;
         }
 
         let began = cluster.began_at();

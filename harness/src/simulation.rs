@@ -298,7 +298,8 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// How long [`Cluster::until`] and [`Cluster::until_async`] wait, in simulated time. Defaults: two and ten minutes.
+    /// How long [`Cluster::until`], [`Cluster::poll_until`] and [`Cluster::until_async`] wait, in simulated time.
+    /// Defaults: two, two and ten minutes.
     /// A run in which something is stuck lasts that long, so a lower limit makes its report come sooner.
     pub fn wait_limit(mut self, limit: Duration) -> Self {
         self.search.runner.wait_limit = Some(limit);
@@ -324,8 +325,9 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// Runs `scenario` once for each seed, on a cluster whose nodes all see each other as members. Every eighth seed
-    /// runs twice, and both runs must have the same messages and replies at the same times. So the scenario and the
+    /// Runs `scenario` once for each seed, on a cluster whose nodes all see each other as members, and have their
+    /// quorum. Every eighth seed runs twice,
+    /// and both runs must have the same messages and replies at the same times. So the scenario and the
     /// children must get their time and randomness only from the simulation.
     ///
     /// A failing seed, its story before shrinking, and the progress of shrinking are written directly to standard error,

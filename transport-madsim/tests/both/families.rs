@@ -194,6 +194,13 @@ fn the_invariants_hold_under_a_quorum() {
 }
 
 #[test]
+fn a_scenario_without_faults_begins_once_the_quorum_is_ready() {
+    probes(Faults::none())
+        .hub(|config| config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true })
+        .run(async |cluster| assert!((0..3).all(|index| cluster.hub(index).readiness().is_ok())));
+}
+
+#[test]
 fn a_node_joins_and_another_is_lost_for_good() {
     only([Fault::Join, Fault::NodeLoss]).run(async |cluster| {
         assert_eq!(cluster.size(), 3);

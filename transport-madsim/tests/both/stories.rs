@@ -207,10 +207,25 @@ fn a_wait_ends_at_the_users_limit() {
     let plain = simulation
         .clone()
         .try_run(async |cluster| cluster.until("it rains", || false).await);
+    let polling = simulation
+        .clone()
+        .try_run(async |cluster| cluster.poll_until("it rains", async || false).await);
     let asking = simulation.try_run(async |cluster| cluster.until_async("it rains", async || false).await);
-    for failure in [plain, asking] {
+    for failure in [plain, polling, asking] {
         assert_eq!(failure.unwrap_err().message, "still not true after 3 simulated seconds: it rains");
     }
+}
+
+#[test]
+fn a_client_polls_during_the_faults() {
+    let faults = Faults::only([Fault::Clock]).between(Duration::from_secs(4)..Duration::from_secs(5));
+    let simulation = rooms().nodes(1).seeds(1..2).faults(faults).wait_limit(Duration::from_secs(1));
+    simulation.run(async |cluster| {
+        let began = cluster.wall_clock();
+        let waited = || cluster.wall_clock().duration_since(began).unwrap().as_secs();
+        cluster.poll_until("two seconds have passed", async || waited() >= 2).await;
+        assert_eq!(waited(), 2);
+    });
 }
 
 #[test]
