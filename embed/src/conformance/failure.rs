@@ -42,7 +42,7 @@ pub enum Rule {
     Scenario,
     /// One of your children has failed to start, to save, or to load a saved state.
     Child,
-    /// Your [`Loop`](super::Loop) sleeps although its node needs a pump.
+    /// Your [`Loop`](super::Loop) sleeps although its node needs a pump, or its own timer is due.
     Overslept,
     /// Your [`Loop`](super::Loop) exits before its node has left.
     ExitedEarly,

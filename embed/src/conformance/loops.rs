@@ -42,6 +42,12 @@ pub trait Loop: Sized + 'static {
     /// The process gets SIGTERM. A turn follows, and some later turn must return [`Next::Exit`].
     fn terminate(&mut self);
 
+    /// When the next timer of the loop itself is due, such as that of a retry. The run fails with [`Rule::Overslept`]
+    /// if the loop asks to sleep over 100 ms past this time.
+    fn next_timer(&self) -> Option<Time> {
+        None
+    }
+
     /// Checks all running processes, after each turn of any of them.
     fn check(_cluster: &mut [&mut Self]) -> Result<(), BoxError> {
         Ok(())
@@ -107,11 +113,16 @@ impl<L: Loop> Process<L> {
     /// The rule that the last turn has broken.
     fn mistake(&self, now: Time) -> Option<(Rule, &'static str)> {
         let node = self.user.node();
-        let limit = node.next_timeout().map(|due| due.max(now) + MAX_DELAY);
+        let misses = |until: Option<Time>, due: Option<Time>| {
+            due.is_some_and(|due| until.is_none_or(|until| until > due.max(now) + MAX_DELAY))
+        };
         let may_exit = node.has_left() || self.is_terminated && node.tap.as_ref().is_some_and(|tap| tap.has_stayed);
         match self.next {
-            Next::Wait(until) if limit.is_some_and(|limit| until.is_none_or(|until| until > limit)) => {
+            Next::Wait(until) if misses(until, node.next_timeout()) => {
                 Some((Rule::Overslept, "sleeps past `next_timeout`: ask for it after the turn's last request"))
+            }
+            Next::Wait(until) if misses(until, self.user.next_timer()) => {
+                Some((Rule::Overslept, "sleeps past `next_timer`: wait for the earlier of that and `next_timeout`"))
             }
             Next::Frame(until) if until > now + MAX_DELAY => Some((
                 Rule::Overslept,

@@ -30,6 +30,9 @@ enum Variant {
     Idles,
     /// The first event makes this many calls.
     Burst(u32),
+    /// The gateway has a timer of its own, and wakes for it.
+    Ticks,
+    IgnoresOwnTimer,
     IgnoresTimeout,
     AcknowledgesRefusal,
     ExitsAtOnce,
@@ -173,6 +176,7 @@ impl Loop for Gateway {
         Ok(match variant {
             Variant::Frames | Variant::Casts => Next::Frame(now + Duration::from_millis(16)),
             Variant::IgnoresTimeout => Next::Wait(Some(now + Duration::from_secs(1))),
+            Variant::Ticks => Next::Wait(self.node.next_timeout().into_iter().chain(self.next_timer()).min()),
             _ => Next::Wait(self.node.next_timeout()),
         })
     }
@@ -188,6 +192,11 @@ impl Loop for Gateway {
 
     fn terminate(&mut self) {
         self.should_leave = self.meters.variant != Variant::IgnoresSignal;
+    }
+
+    fn next_timer(&self) -> Option<Time> {
+        let has_timer = matches!(self.meters.variant, Variant::Ticks | Variant::IgnoresOwnTimer);
+        has_timer.then(|| self.meters.now + Duration::from_millis(40))
     }
 
     fn check(cluster: &mut [&mut Self]) -> Result<(), BoxError> {
@@ -246,6 +255,17 @@ fn correct_loops_pass() {
 #[test]
 fn a_loop_that_runs_the_shipped_procedure_passes() {
     simulate(Conformance::new().seeds(0..size(4, 200)), Variant::Terminates, 1_024).unwrap();
+}
+
+#[test]
+fn a_loop_that_sleeps_past_its_own_timer_is_named() {
+    let failure = simulate(Conformance::new(), Variant::IgnoresOwnTimer, 1_024).unwrap_err();
+    assert!(failure.rule() == Rule::Overslept && failure.to_string().contains("past `next_timer`"), "{failure}");
+}
+
+#[test]
+fn a_stalled_process_does_not_miss_its_own_timer() {
+    simulate(Conformance::new().case("0:pause.0.0.255"), Variant::Ticks, 1_024).unwrap();
 }
 
 #[test]
