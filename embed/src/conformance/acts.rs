@@ -78,6 +78,15 @@ impl World<'_> {
                     return self.run(span(30));
                 }
             }
+            Kind::Abort => {
+                // An earlier act may still be moving children, and a drain would not try again in time.
+                self.wait_until_idle()?;
+                self.hurry_callers();
+                self.probes.loses_snapshot = true;
+                self.migrate(node, child, usize::from(amount % 2));
+                self.run(millis(300))?;
+                self.probes.loses_snapshot = false;
+            }
             // A loop starts and stops its own children.
             Kind::Start | Kind::Stop if self.subject == Subject::Loop => self.send(node, child, false, &[amount]),
             Kind::Start => self.start(node, child)?,

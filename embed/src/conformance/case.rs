@@ -16,6 +16,7 @@ const ACTS: usize = 10;
 const MAX_SCENARIO_ACTS: usize = 32;
 const MAX_MESSAGE_LEN: u8 = 127;
 const SEND: &str = "send";
+const ABORT: &str = "abort";
 const LOST_PEER: &str = "lost-peer";
 
 /// The kinds of act. Each breaks the premises that those before it break, or more.
@@ -24,6 +25,8 @@ pub(super) enum Kind {
     /// A message that a fuzzer has chosen.
     Send,
     Move,
+    /// A move of a loop's child, whose snapshot is lost.
+    Abort,
     Start,
     Stop,
     Drain,
@@ -60,6 +63,10 @@ const KINDS: [(Kind, &str); 16] = [
     (Kind::Outage, "outage"),
 ];
 
+fn named_kinds() -> impl Iterator<Item = (Kind, &'static str)> {
+    KINDS.into_iter().chain([(Kind::Abort, ABORT)])
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Act {
     pub(super) kind: Kind,
@@ -90,7 +97,8 @@ impl Act {
             return Some(Self { message: message.into(), ..Self::new(Kind::Send, *numbers) });
         }
 
-        Some(Self::new(KINDS.iter().find(|(_, known)| *known == name)?.0, numbers.try_into().ok()?))
+        let (kind, _) = named_kinds().find(|(_, known)| *known == name)?;
+        Some(Self::new(kind, numbers.try_into().ok()?))
     }
 }
 
@@ -113,6 +121,18 @@ impl Case {
                 .map(|_| Act::new(KINDS[rng.random_range(0..kinds)].0, rng.random()))
                 .collect(),
         }
+    }
+
+    /// The test cannot make a loop's callbacks fail. So it aborts a move instead, and also a third of the other moves.
+    pub(super) fn draw_for_loop(seed: u64) -> Self {
+        let mut case = Self::draw(seed);
+        for act in &mut case.acts {
+            if act.kind == Kind::Refuse || act.kind == Kind::Move && act.amount.is_multiple_of(3) {
+                act.kind = Kind::Abort;
+            }
+        }
+
+        case
     }
 
     /// The same case, in which each act names one of this many nodes.
@@ -180,7 +200,7 @@ impl fmt::Display for Case {
             return f.write_str(LOST_PEER);
         }
 
-        let name = |kind: Kind| KINDS.iter().find(|(known, _)| *known == kind).map_or(SEND, |(_, name)| name);
+        let name = |kind: Kind| named_kinds().find(|(known, _)| *known == kind).map_or(SEND, |(_, name)| name);
         let act = |Act { kind, node, child, amount, message }: &Act| {
             let head = format!("{}.{node}.{child}.{amount}", name(*kind));
             message.iter().fold(head, |text, byte| format!("{text}.{byte}"))

@@ -5,7 +5,7 @@
 //! its predecessor.
 
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::format;
 use std::vec::Vec;
 
@@ -61,6 +61,8 @@ pub(super) enum Fact {
     Frozen(Pid),
     /// An empty state has no hash.
     Saved(Pid, Option<u64>),
+    /// The test has lost the state that an instance has saved.
+    SnapshotLost,
     Loaded(Pid, u64),
     /// This method of the user's children has returned this error.
     ChildFailed(&'static str, SmolStr),
@@ -83,6 +85,7 @@ struct Child {
     /// The messages that went into the state of each running instance, and into each saved state.
     states: BTreeMap<Pid, Vec<u64>>,
     snapshots: BTreeMap<u64, Vec<u64>>,
+    frozen: BTreeSet<Pid>,
 }
 
 /// Takes back the premises that a loop's own settings do not keep.
@@ -149,15 +152,25 @@ impl Probes {
                 self.record(id, Event::Ended { instance: &pid, by_itself: true });
             }
             Fact::Serves(pid, role, token) => {
-                self.add_line(format_args!("{id} on {node} serves"));
+                if self.child(id).frozen.remove(&pid) {
+                    self.aborted_moves += 1;
+                    self.add_line(format_args!("{id} on {node} serves again: its move is aborted"));
+                } else {
+                    self.add_line(format_args!("{id} on {node} serves"));
+                }
                 self.record(id, Event::Serves { instance: &pid, role, token: &token });
                 self.record(id, Event::Started { node, start: FIRST_START, outcome: Outcome::Succeeded });
             }
             Fact::Handled(pid, operation) => {
+                self.add_handling(id, node, format_args!("message {operation}"));
                 self.record(id, Event::Handled { instance: &pid, operation });
                 self.child(id).states.entry(pid).or_default().push(operation);
             }
-            Fact::Frozen(pid) => self.record(id, Event::Frozen { instance: &pid }),
+            Fact::Frozen(pid) => {
+                self.record(id, Event::Frozen { instance: &pid });
+                self.child(id).frozen.insert(pid);
+            }
+            Fact::SnapshotLost => self.add_line(format_args!("{id} on {node} saves a state, which the test loses")),
             Fact::Saved(pid, snapshot) => self.saved(id, &pid, snapshot),
             Fact::Loaded(pid, snapshot) => self.loaded(id, pid, snapshot),
             Fact::ChildFailed(method, error) => {
@@ -219,6 +232,7 @@ impl Probes {
             self.end_first_start(node, id);
         }
         self.child(id).states.remove(pid);
+        self.child(id).frozen.remove(pid);
         self.record(id, Event::Ended { instance: pid, by_itself: why.is_none() });
     }
 }

@@ -146,9 +146,14 @@ impl<L: Loop> Driver for Process<L> {
 
     fn turn(&mut self, now: Time, sockets: &mut dyn Sockets, probes: &mut Probes) -> Result<Replies, BoxError> {
         self.recorder().last_operation = probes.history.last_operation;
-        self.next = self.user.turn(now, sockets)?;
+        self.recorder().loses_snapshot = probes.loses_snapshot;
+        let next = self.user.turn(now, sockets);
+        probes.loses_snapshot = self.recorder().loses_snapshot;
         probes.history.last_operation = self.recorder().last_operation;
+
+        // The story needs the steps of a failing turn too.
         self.user.node_mut().record_pump(probes);
+        self.next = next?;
 
         if let Some((rule, text)) = self.mistake(now) {
             probes

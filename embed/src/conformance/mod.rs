@@ -203,7 +203,7 @@ impl Conformance {
     ) -> Result<Summary, Failure> {
         let start: Start<'_> = &|setup, files| Ok(Box::new(start(setup, files).map_err(|error| error.to_string())?));
         let run: Run<'_> = &|case, summary| self.run_case(case, Subject::Driver, start, summary);
-        self.run_cases(Case::from_bytes, Some(Case::lost_peer()), run)
+        self.run_cases(Case::draw, Case::from_bytes, Some(Case::lost_peer()), run)
     }
 
     /// Runs your children on three [`Embedded`] nodes. `scenario` is called once for each run, so create all that the
@@ -212,7 +212,7 @@ impl Conformance {
     /// # Errors
     /// The first failure, with as few acts as still break the same rule.
     pub fn simulate<S: Scenario>(&self, scenario: impl Fn() -> S) -> Result<Summary, Failure> {
-        self.run_cases(Case::with_messages, None, &|case, summary| {
+        self.run_cases(Case::draw, Case::with_messages, None, &|case, summary| {
             let shared = Shared::new(scenario());
             let start: Start<'_> =
                 &|setup, files| Ok(Box::new(Server::new(&shared, setup, self.has_disk.then_some(files))?));
@@ -230,7 +230,7 @@ impl Conformance {
         &self,
         start: impl Fn(&M, Setup, Box<dyn Files + Send>) -> Result<L, BoxError>,
     ) -> Result<Summary, Failure> {
-        self.run_cases(Case::with_messages, None, &|case, summary| {
+        self.run_cases(Case::draw_for_loop, Case::with_messages, None, &|case, summary| {
             let shared = M::default();
             let start: Start<'_> = &|setup, files| {
                 let user = start(&shared, setup, files).map_err(|error| error.to_string())?;
@@ -240,8 +240,14 @@ impl Conformance {
         })
     }
 
-    /// `decode` reads a fuzzer's bytes, and `last` follows the seeds.
-    fn run_cases(&self, decode: fn(&[u8]) -> Case, last: Option<Case>, run: Run<'_>) -> Result<Summary, Failure> {
+    /// `draw` makes a seed's case, `decode` reads a fuzzer's bytes, and `last` follows the seeds.
+    fn run_cases(
+        &self,
+        draw: fn(u64) -> Case,
+        decode: fn(&[u8]) -> Case,
+        last: Option<Case>,
+        run: Run<'_>,
+    ) -> Result<Summary, Failure> {
         if !(3..=net::NAMES.len()).contains(&self.nodes) {
             let text = std::format!("a run cannot have {} nodes: give `nodes` a number from 3 to 9", self.nodes);
             return Err(Failure::new((Rule::Error, text), &Case { seed: 0, acts: Vec::new() }, Vec::new()));
@@ -265,7 +271,7 @@ impl Conformance {
             (Cases::Seeds(seeds), None) => {
                 seeds
                     .clone()
-                    .try_for_each(|seed| run_and_shrink(Case::draw(seed), run, &mut summary))?;
+                    .try_for_each(|seed| run_and_shrink(draw(seed), run, &mut summary))?;
                 last.iter().try_for_each(|case| run(case, &mut summary))?;
 
                 std::eprintln!("{summary}");

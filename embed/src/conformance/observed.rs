@@ -151,12 +151,8 @@ impl<S: Scenario> Children for Observed<'_, S> {
     /// The reply has a byte after its number, which is 1 for an error. To the probe, an error is a reply like any other.
     fn handle(&mut self, pair: &mut Pair<S>, message: &[u8]) -> Result<Vec<u8>, BoxError> {
         let (operation, message) = split(message);
-        // Only the last message stays in the story, so that traffic does not crowd out the faults.
-        let action = format!("{} on {} handles", pair.instance.spec.id, pair.instance.pid.node);
-        if self.probes.broken.is_none() {
-            self.probes.story.retain(|line| !line.contains(&action));
-        }
-        self.probes.add_line(format_args!("{action} {}", show(message)));
+        self.probes
+            .add_handling(&pair.instance.spec.id, &pair.instance.pid.node, show(message));
         pair.used_at = self.probes.now;
 
         let mut reply = self.probes.handle(&mut pair.probe, operation)?;

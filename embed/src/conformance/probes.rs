@@ -8,7 +8,7 @@ use std::{format, vec};
 
 use process_hub_checks::contract::{Faults, Premises};
 use process_hub_checks::{Checker, Event};
-use process_hub_core::id::{ChildId, Pid};
+use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{StopReason, Time};
 
@@ -52,6 +52,8 @@ pub struct Probes {
     pub(super) busy_until: Time,
     /// The method that fails at its next call.
     pub(super) failing_method: Option<&'static str>,
+    /// Whether the next state that a loop's child saves is lost.
+    pub(super) loses_snapshot: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,6 +107,7 @@ impl Probes {
             stages: BTreeMap::new(),
             busy_until: Time::ZERO,
             failing_method: None,
+            loses_snapshot: false,
         }
     }
 
@@ -122,6 +125,15 @@ impl Probes {
             self.story
                 .push_back(format!("{:4}.{:03} s  {line}.", millis / 1_000, millis % 1_000));
         }
+    }
+
+    /// Only a child's last message stays in the story, so that traffic does not crowd out the faults.
+    pub(super) fn add_handling(&mut self, id: &ChildId, node: &NodeId, message: impl Display) {
+        let action = format!("{id} on {node} handles");
+        if self.broken.is_none() {
+            self.story.retain(|line| !line.contains(&action));
+        }
+        self.add_line(format_args!("{action} {message}"));
     }
 
     pub(super) fn record(&mut self, child: &ChildId, event: Event<'_>) {

@@ -1,6 +1,7 @@
 //! Reads the facts about a user's requests and children from the inputs and effects of their node.
 //!
-//! The user's messages and states stay as they are. The number of a message travels as its trace, which no embedded
+//! The user's messages and states stay as they are, unless a state is to be lost.
+//! The number of a message travels as its trace, which no embedded
 //! child can see.
 
 use core::mem;
@@ -18,6 +19,7 @@ use crate::instances::Key;
 #[derive(Default)]
 pub(super) struct Recorder {
     pub(super) last_operation: u64,
+    pub(super) loses_snapshot: bool,
     /// The child and the number of each unanswered message.
     messages: BTreeMap<RequestId, (ChildId, u64)>,
     running: BTreeMap<Key, Running>,
@@ -62,9 +64,9 @@ impl Recorder {
     pub(super) fn input(&mut self, input: Input, node: &Node, facts: &mut Facts) -> Input {
         match input {
             Input::Request { id, request } => Input::Request { id, request: self.request(id, request, node, facts) },
-            Input::Child { ref hub, sequence, ref event } => {
-                self.child_event(&(hub.clone(), sequence), event, facts);
-                input
+            Input::Child { hub, sequence, mut event } => {
+                self.child_event(&(hub.clone(), sequence), &mut event, facts);
+                Input::Child { hub, sequence, event }
             }
             other => other,
         }
@@ -91,10 +93,15 @@ impl Recorder {
         with_trace(request, Trace::new(context, ()))
     }
 
-    fn child_event(&mut self, key: &Key, event: &ChildEvent, facts: &mut Facts) {
+    fn child_event(&mut self, key: &Key, event: &mut ChildEvent, facts: &mut Facts) {
         let Some(Running { id, pid, offered }) = self.running.get_mut(key) else { return };
         let fact = match event {
             ChildEvent::State { state, .. } | ChildEvent::TracedState { state, .. } => match state {
+                Ok(_) if self.loses_snapshot => {
+                    self.loses_snapshot = false;
+                    *state = Err("the test loses this state".into());
+                    Fact::SnapshotLost
+                }
                 Ok(state) => Fact::Saved(pid.clone(), (!state.is_empty()).then(|| stable_hash(state))),
                 Err(error) => Fact::ChildFailed("save", error.clone()),
             },

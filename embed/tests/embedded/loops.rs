@@ -39,6 +39,8 @@ enum Variant {
     IgnoresSignal,
     RepeatsEachCall,
     SavesNothing,
+    /// `save` takes the count out of the meter, which only an aborted move reveals.
+    SaveEmpties,
     LeavesInHaste,
     LoadsNothing,
     ForgetsRefusedLeave,
@@ -76,9 +78,12 @@ impl Children for Meters {
     }
 
     fn save(&mut self, count: &mut u32) -> Result<Vec<u8>, BoxError> {
-        Ok(if self.variant == Variant::SavesNothing { 0 } else { *count }
-            .to_le_bytes()
-            .into())
+        let saved = match self.variant {
+            Variant::SavesNothing => 0,
+            Variant::SaveEmpties => std::mem::take(count),
+            _ => *count,
+        };
+        Ok(saved.to_le_bytes().into())
     }
 
     fn load(&mut self, count: &mut u32, state: &[u8]) -> Result<(), BoxError> {
@@ -249,6 +254,7 @@ fn simulate(test: Conformance, variant: Variant, inputs_per_pump: usize) -> Resu
 fn correct_loops_pass() {
     let summary = simulate(Conformance::new().seeds(0..size(4, 200)), Variant::Correct, 1_024).unwrap();
     assert_eq!(summary.warnings(), [""; 0]);
+    assert!(summary.aborted_moves() > 0, "{summary}");
     simulate(Conformance::new().nodes(5).seeds(0..size(2, 40)), Variant::Frames, 1_024).unwrap();
 }
 
@@ -299,6 +305,12 @@ fn bugs_in_a_loop_are_named() {
         assert!(failure.rule() == rule && failure.to_string().contains(words), "{failure}");
         assert_eq!(simulate(Conformance::new().case(&failure.case()), bug, 1_024).unwrap_err(), failure);
     }
+}
+
+#[test]
+fn the_default_seeds_find_a_save_that_empties_its_child() {
+    let failure = simulate(Conformance::new(), Variant::SaveEmpties, 1_024).unwrap_err();
+    assert!(failure.rule() == Rule::Scenario && failure.to_string().contains("its move is aborted"), "{failure}");
 }
 
 /// A step takes time in this simulation, so a pump without a limit would outlast the lease.
