@@ -35,7 +35,7 @@ pub(super) async fn run_until_left(
     let node = &options.node;
     log_needed_time(&options);
 
-    match unless(unless(&mut forced, signals.next()), node.closed()).await {
+    match unless(unless(&mut forced, signals.next(node)), node.closed()).await {
         Err(Ok(signal)) => leave(&options, signal, &mut signals, Some(forced)).await,
         Err(Err(reason)) => leave(&options, reason, &mut signals, None).await,
         Ok(()) => Err(SignalLeaveError::of_ended(node)),
@@ -69,7 +69,7 @@ pub(super) async fn leave(
         }
 
         // An action that is over wins against an interruption.
-        let event = match unless(preparations.carry_out(action), interruption(signals, &mut forced)).await {
+        let event = match unless(preparations.carry_out(action), interruption(node, signals, &mut forced)).await {
             Ok(interruption) => interruption,
             Err(Some(answer)) => answer,
             Err(None) => return conclude(node, exit.ended_quorums()),
@@ -79,7 +79,11 @@ pub(super) async fn leave(
 }
 
 /// Waits for a further signal, or for the program to force the leave.
-async fn interruption(signals: &mut impl StopRequests, forced: &mut Option<BoxFuture<&'static str>>) -> Event {
+async fn interruption(
+    node: &NodeHandle,
+    signals: &mut impl StopRequests,
+    forced: &mut Option<BoxFuture<&'static str>>,
+) -> Event {
     let reason = async {
         match forced {
             Some(reason) => reason.await,
@@ -87,7 +91,7 @@ async fn interruption(signals: &mut impl StopRequests, forced: &mut Option<BoxFu
         }
     };
 
-    match unless(reason, signals.urgent()).await {
+    match unless(reason, signals.urgent(node)).await {
         Ok(signal) => Event::Signal(signal),
         Err(reason) => Event::Forced(reason),
     }

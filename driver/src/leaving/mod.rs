@@ -66,32 +66,32 @@ pub async fn leave_without_signals(node: &NodeHandle, timeout: Duration) -> Resu
 
 /// The requests to stop the process. Each future returns the name of its request.
 trait StopRequests: Send {
-    fn next(&mut self) -> impl Future<Output = &'static str> + Send;
+    fn next(&mut self, node: &NodeHandle) -> impl Future<Output = &'static str> + Send;
 
     /// A further request, which hurries the leave.
-    fn urgent(&mut self) -> impl Future<Output = &'static str> + Send;
+    fn urgent(&mut self, node: &NodeHandle) -> impl Future<Output = &'static str> + Send;
 }
 
 struct OneRequest;
 
 impl StopRequests for OneRequest {
-    async fn next(&mut self) -> &'static str {
+    async fn next(&mut self, _: &NodeHandle) -> &'static str {
         "requested"
     }
 
-    async fn urgent(&mut self) -> &'static str {
+    async fn urgent(&mut self, _: &NodeHandle) -> &'static str {
         std::future::pending().await
     }
 }
 
 #[cfg(feature = "signals")]
 impl StopRequests for Signals {
-    async fn next(&mut self) -> &'static str {
-        Signals::next(self).await
+    async fn next(&mut self, node: &NodeHandle) -> &'static str {
+        Signals::counted(self, node).await
     }
 
-    async fn urgent(&mut self) -> &'static str {
-        Signals::urgent(self).await
+    async fn urgent(&mut self, node: &NodeHandle) -> &'static str {
+        Signals::urgent(self, node).await
     }
 }
 

@@ -1,9 +1,12 @@
 //! Signals that ask a node to leave.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use process_hub_core::Time;
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
+
+use crate::NodeHandle;
 
 /// One stop often arrives as two signals: a wrapper such as `npm` or `timeout` passes on a signal that the whole
 /// process group has received.
@@ -15,8 +18,8 @@ const HANGUP: &str = "SIGHUP";
 #[derive(Debug)]
 pub struct Signals {
     handlers: Handlers,
-    /// When the last signal arrived that was no duplicate.
-    counted_at: Option<Instant>,
+    /// When the last signal arrived that was no duplicate, on the clock of the node that it stops.
+    counted_at: Option<Time>,
 }
 
 impl Default for Signals {
@@ -35,28 +38,32 @@ impl Signals {
         Self { handlers: Handlers::install(), counted_at: None }
     }
 
-    /// Waits for the next signal and returns its name: `interrupt`, `SIGTERM` or `SIGHUP`. Signals within a second
-    /// count as one.
+    /// Waits for the next signal and returns its name: `interrupt`, `SIGTERM` or `SIGHUP`.
     pub async fn next(&mut self) -> &'static str {
+        self.handlers.next().await
+    }
+
+    /// Waits for a signal that asks `node` to stop, and is no duplicate. Only for `process-hub-tcp`.
+    #[doc(hidden)]
+    pub async fn counted(&mut self, node: &NodeHandle) -> &'static str {
         loop {
-            let name = self.handlers.next().await;
+            let name = self.next().await;
 
             // A duplicate does not extend the second, or ctrl-c in quick succession would never count.
-            let now = Instant::now();
-            if self.duplicates_until().is_none_or(|until| until <= now) {
-                self.counted_at = Some(now);
+            if self.time_for_duplicates(node).is_zero() {
+                self.counted_at = Some(node.clock().now());
                 return name;
             }
         }
     }
 
-    /// Waits for a signal that hurries a stop. Only for `process-hub-tcp`.
+    /// Waits for a signal that hurries the stop of `node`. Only for `process-hub-tcp`.
     #[doc(hidden)]
-    pub async fn urgent(&mut self) -> &'static str {
+    pub async fn urgent(&mut self, node: &NodeHandle) -> &'static str {
         loop {
             // The stop may have had another cause. The first signal then asks only for the stop that is under way.
             let is_first = self.counted_at.is_none();
-            let name = self.next().await;
+            let name = self.counted(node).await;
 
             // SIGHUP shows no impatience: it follows when a terminal closes, and service managers send it after SIGTERM.
             if !is_first && name != HANGUP {
@@ -65,11 +72,12 @@ impl Signals {
         }
     }
 
-    /// Until when a signal only repeats the last one. Only for `process-hub-tcp`.
+    /// For how much longer a signal only repeats the last one. Only for `process-hub-tcp`.
     #[doc(hidden)]
     #[must_use]
-    pub fn duplicates_until(&self) -> Option<Instant> {
-        self.counted_at.map(|at| at + SAME_STOP)
+    pub fn time_for_duplicates(&self, node: &NodeHandle) -> Duration {
+        let Some(counted_at) = self.counted_at else { return Duration::ZERO };
+        SAME_STOP.saturating_sub(node.clock().now().since(counted_at))
     }
 }
 

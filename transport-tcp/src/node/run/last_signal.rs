@@ -4,7 +4,7 @@
 //! ignore every signal. The runtime has stopped by then, so a thread with a runtime of its own listens.
 
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use driver::NodeHandle;
 use driver::leaving::Signals;
@@ -22,7 +22,7 @@ struct Process {
 struct EndedRun {
     status: i32,
     /// Until when a signal only repeats the one that has stopped the node.
-    duplicates_until: Option<Instant>,
+    duplicates_until: Instant,
 }
 
 impl Process {
@@ -49,7 +49,7 @@ impl Process {
         }
 
         let run = self.last_run?;
-        let is_duplicate = run.duplicates_until.is_some_and(|until| now < until);
+        let is_duplicate = now < run.duplicates_until;
         if is_duplicate { None } else { Some(run.status) }
     }
 }
@@ -63,8 +63,8 @@ impl Presence {
         Self(())
     }
 
-    pub(super) fn end_process_at_next_signal(self, status: i32, signals: &Signals) {
-        Process::lock().note_end(EndedRun { status, duplicates_until: signals.duplicates_until() });
+    pub(super) fn end_process_at_next_signal(self, status: i32, time_for_duplicates: Duration) {
+        Process::lock().note_end(EndedRun { status, duplicates_until: Instant::now() + time_for_duplicates });
 
         // If the system has no thread to spare, the process still ends once its tasks have.
         LISTENER.call_once(|| drop(std::thread::Builder::new().name("last-signal".into()).spawn(listen)));
@@ -103,22 +103,20 @@ fn listen() {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
     fn a_signal_ends_the_process_only_after_its_last_node_and_not_as_a_duplicate() {
         let now = Instant::now();
         let later = now + Duration::from_secs(1);
-        let last_run = Some(EndedRun { status: 1, duplicates_until: Some(later) });
+        let last_run = Some(EndedRun { status: 1, duplicates_until: later });
 
         let mut process = Process { presences: 0, last_run };
         assert_eq!(process.status_at_signal(now), None);
         assert_eq!(process.status_at_signal(later), Some(1));
         assert_eq!(Process { presences: 1, last_run }.status_at_signal(later), None);
 
-        process.note_end(EndedRun { status: 0, duplicates_until: None });
+        process.note_end(EndedRun { status: 0, duplicates_until: now });
         assert_eq!(process.status_at_signal(now), Some(1));
 
         // A later node has come and gone, under `leave_on_signal`.

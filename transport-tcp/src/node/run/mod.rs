@@ -87,13 +87,16 @@ impl NodeBuilder {
         let presence = Presence::begin();
         warn_of_missing_log();
 
-        let outcome = match self.start_for_run().await {
-            Ok((node, times)) => run_until_left(node, service, &mut signals, times).await,
-            Err(error) => Ok(Err(error.into())),
+        let (outcome, time_for_duplicates) = match self.start_for_run().await {
+            Ok((node, times)) => {
+                let outcome = run_until_left(node.clone(), service, &mut signals, times).await;
+                (outcome, signals.time_for_duplicates(&node))
+            }
+            Err(error) => (Ok(Err(error.into())), Duration::ZERO),
         };
 
         let status = outcome.as_ref().map_or(PANIC_STATUS, |result| i32::from(result.is_err()));
-        presence.end_process_at_next_signal(status, &signals);
+        presence.end_process_at_next_signal(status, time_for_duplicates);
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
@@ -140,23 +143,23 @@ async fn serve<E>(
     times: StopTimes,
 ) -> Stop {
     // A node that was stopped while it started must not join its hubs, and no balancer knows it.
-    if let Ok(why) = timeout(Duration::ZERO, signals.next()).await {
+    if let Ok(why) = timeout(Duration::ZERO, signals.counted(node)).await {
         return Stop { why, grace_used: Duration::ZERO };
     }
 
     let why = tokio::select! {
         biased;
-        signal = signals.next() => signal,
+        signal = signals.counted(node) => signal,
         cause = service.ended() => cause,
     };
 
     fail_probes(node);
-    let is_hurried = await_balancers(service, signals, times.delay).await.is_err();
+    let is_hurried = await_balancers(node, service, signals, times.delay).await.is_err();
 
     close_service(node);
     let began = Instant::now();
     if !is_hurried {
-        await_open_requests(service, signals, times.for_service()).await;
+        await_open_requests(node, service, signals, times.for_service()).await;
     }
 
     // A service that has blocked its thread beyond its grace must not take the children's time.
@@ -168,6 +171,7 @@ struct Hurried;
 
 /// Keeps the service running for `delay`. The delay outlasts the closure, because a server may run in another task.
 async fn await_balancers<E>(
+    node: &NodeHandle,
     service: &mut Service<impl Future<Output = Result<(), E>>, E>,
     signals: &mut Signals,
     delay: Duration,
@@ -183,7 +187,7 @@ async fn await_balancers<E>(
     };
     tokio::select! {
         biased;
-        why = signals.urgent() => {
+        why = signals.urgent(node) => {
             crate::log::warn!(target: LOG, why, "the service is dropped at a second signal, so requests may fail");
             Err(Hurried)
         }
@@ -194,6 +198,7 @@ async fn await_balancers<E>(
 
 /// Runs the service until it returns, for `grace` at most.
 async fn await_open_requests<E>(
+    node: &NodeHandle,
     service: &mut Service<impl Future<Output = Result<(), E>>, E>,
     signals: &mut Signals,
     grace: Duration,
@@ -205,7 +210,7 @@ async fn await_open_requests<E>(
     let cause = tokio::select! {
         biased;
         _ = service.ended() => return,
-        _ = signals.urgent() => "a second signal has arrived",
+        _ = signals.urgent(node) => "a second signal has arrived",
         () = sleep(grace) => "it has not returned within its `service_grace`; let it return at `node.stop_signal()`",
     };
     crate::log::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
