@@ -87,6 +87,10 @@ fn full_disk_under_the_log(program: Program) {
 fn closed_pipe(program: Program) {
     let mut scene = Scene::serving(program, Log::Pipe);
     scene.leaver.close_log();
+    if program == Program::Server {
+        scene.post("/log");
+    }
+
     scene.leaver.signal(Signal::INT);
     assert_ends_well(scene, 0);
 }

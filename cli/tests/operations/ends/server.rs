@@ -83,6 +83,7 @@ async fn serve(node: NodeHandle, admin: &str, http: &str) -> Result<(), Box<dyn 
         .route("/add/{id}", post(add))
         .route("/sleep", post(sleep))
         .route("/block", post(async || drop(tokio::task::spawn_blocking(|| std::thread::sleep(3 * WAIT_TIMEOUT)))))
+        .route("/log", post(async || drop(tokio::task::spawn_blocking(log_until_no_panic))))
         .route("/end/{how}", post(async move |Path(how): Path<String>| order.send(how).unwrap()));
     let server = axum::serve(clients, routes.with_state(hub)).with_graceful_shutdown(node.stop_signal());
 
@@ -92,6 +93,13 @@ async fn serve(node: NodeHandle, admin: &str, http: &str) -> Result<(), Box<dyn 
             assert_eq!(how, "error", "the service panics");
             Err("the service fails".into())
         }
+    }
+}
+
+/// The process cannot end before this function does.
+fn log_until_no_panic() {
+    while std::panic::catch_unwind(|| tracing::info!("a line of the user's own")).is_err() {
+        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
