@@ -37,6 +37,10 @@ impl<T> Sender<T> {
         Receiver { value: self.value.subscribe(), waiters: self.waiters.0.clone() }
     }
 
+    pub(crate) fn has_receivers(&self) -> bool {
+        self.value.receiver_count() > 0
+    }
+
     pub(crate) fn send_replace(&self, value: T) {
         self.send_modify(|old| *old = value);
     }

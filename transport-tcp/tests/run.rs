@@ -57,4 +57,13 @@ async fn a_service_goes_on_after_a_signal_only_for_its_grace() {
         if node.is_stopping() { "was asked to stop" } else { "was not asked" }
     };
     assert_eq!(after_a_signal(HOUR, await_stop_signal).await.as_deref(), Some("was asked to stop"));
+
+    let without_a_grace = Node::builder("n1").run(async |node| {
+        let stop = node.stop_signal();
+        terminate().await;
+        stop.await;
+        sleep(MOMENT).await;
+        Err::<(), Box<dyn Error>>("finished".into())
+    });
+    assert_eq!(without_a_grace.await.unwrap_err().to_string(), "finished");
 }

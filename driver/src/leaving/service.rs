@@ -13,7 +13,8 @@ impl NodeHandle {
     }
 
     /// Completes when the service of `NodeBuilder::run` should stop accepting requests: after a signal and the delay
-    /// for load balancers. Pass it to your server's graceful shutdown, and give the builder a `service_grace`.
+    /// for load balancers. Pass it to your server's graceful shutdown. The service then has the builder's
+    /// `service_grace` to return.
     ///
     /// It also completes when the node has ended. Without `run`, that is the only case.
     pub fn stop_signal(&self) -> impl Future<Output = ()> + Send + use<> {
@@ -32,8 +33,11 @@ pub fn fail_probes(node: &NodeHandle) {
     node.shared().service_stage.send_replace(ServiceStage::Unready);
 }
 
-/// Completes [`NodeHandle::stop_signal`]. Only for `process-hub-tcp`.
+/// Completes [`NodeHandle::stop_signal`], and returns whether the program has such a future. Only for `process-hub-tcp`.
 #[doc(hidden)]
-pub fn close_service(node: &NodeHandle) {
-    node.shared().service_stage.send_replace(ServiceStage::Closing);
+pub fn close_service(node: &NodeHandle) -> bool {
+    let stage = &node.shared().service_stage;
+    let is_awaited = stage.has_receivers();
+    stage.send_replace(ServiceStage::Closing);
+    is_awaited
 }

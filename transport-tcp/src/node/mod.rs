@@ -286,7 +286,7 @@ impl NodeBuilder {
     /// After a signal and the [delay](Self::leave_delay), lets the service of [`run`](Self::run) go on for up to
     /// `grace`, so that a server can finish its open requests. [`stop_signal`](driver::NodeHandle::stop_signal) completes
     /// when the grace begins. The node leaves when the service returns, when `grace` has passed, or at a second signal.
-    /// Default: zero, which drops the service at once.
+    /// Default: 10 s if the program awaits `stop_signal`. Otherwise zero, which drops the service at once.
     ///
     /// ```no_run
     /// use process_hub::prelude::*;
@@ -306,7 +306,7 @@ impl NodeBuilder {
     /// ```
     #[cfg(feature = "leave-on-signal")]
     pub fn service_grace(mut self, grace: Duration) -> Self {
-        self.stop_times.grace = grace;
+        self.stop_times.grace = Some(grace);
         self
     }
 

@@ -159,14 +159,15 @@ async fn serve<E>(
     fail_probes(node);
     let is_hurried = await_balancers(node, service, signals, times.delay).await.is_err();
 
-    close_service(node);
+    let awaits_stop = close_service(node);
+    let grace = times.for_service(awaits_stop);
     let began = Instant::now();
     if !is_hurried {
-        await_open_requests(node, service, signals, times.for_service()).await;
+        await_open_requests(node, service, signals, grace).await;
     }
 
     // A service that has blocked its thread beyond its grace must not take the children's time.
-    Stop { why, grace_used: began.elapsed().min(times.for_service()) }
+    Stop { why, grace_used: began.elapsed().min(grace) }
 }
 
 /// A second signal has ended a wait.
@@ -214,7 +215,7 @@ async fn await_open_requests<E>(
         biased;
         _ = service.ended() => return,
         _ = signals.urgent(node) => "a second signal has arrived",
-        () = sleep(grace) => "it has not returned within its `service_grace`; let it return at `node.stop_signal()`",
+        () = sleep(grace) => "it has not returned within its `service_grace`; end the server and its endless responses at `node.stop_signal()`",
     };
     crate::log::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
 }

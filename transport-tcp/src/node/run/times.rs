@@ -10,11 +10,12 @@ use crate::StartError;
 
 const DELAY_VARIABLE: &str = "PROCESS_HUB_LEAVE_DELAY";
 const TIMEOUT_VARIABLE: &str = "PROCESS_HUB_LEAVE_TIMEOUT";
+const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::node) struct StopTimes {
     pub(in crate::node) delay: Duration,
-    pub(in crate::node) grace: Duration,
+    pub(in crate::node) grace: Option<Duration>,
     /// Covers the grace and the leave.
     pub(in crate::node) timeout: Option<Duration>,
 }
@@ -32,9 +33,13 @@ impl StopTimes {
         })
     }
 
-    /// The service's grace. A service that never returns must not take the children's time.
-    pub(super) fn for_service(self) -> Duration {
-        self.timeout.map_or(self.grace, |timeout| self.grace.min(time_to_wait(timeout)))
+    /// The service's grace. By default only a service that `awaits_stop` gets one, since no other would return.
+    pub(super) fn for_service(self, awaits_stop: bool) -> Duration {
+        let default = if awaits_stop { DEFAULT_GRACE } else { Duration::ZERO };
+        let grace = self.grace.unwrap_or(default);
+
+        // A service that never returns must not take the children's time.
+        self.timeout.map_or(grace, |timeout| grace.min(time_to_wait(timeout)))
     }
 }
 
@@ -61,7 +66,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
     const BUILT: StopTimes = StopTimes {
         delay: SECOND,
-        grace: Duration::from_secs(30),
+        grace: Some(Duration::from_secs(30)),
         timeout: Some(Duration::from_secs(90)),
     };
 
@@ -85,9 +90,15 @@ mod tests {
     }
 
     #[test]
+    fn by_default_only_a_service_that_awaits_the_stop_gets_a_grace() {
+        assert_eq!(StopTimes::default().for_service(false), Duration::ZERO);
+        assert_eq!(StopTimes::default().for_service(true), DEFAULT_GRACE);
+    }
+
+    #[test]
     fn the_children_keep_a_third_of_the_timeout() {
-        assert_eq!(BUILT.for_service(), 30 * SECOND);
-        assert_eq!(StopTimes { timeout: Some(15 * SECOND), ..BUILT }.for_service(), 10 * SECOND);
-        assert_eq!(StopTimes { timeout: None, ..BUILT }.for_service(), 30 * SECOND);
+        assert_eq!(BUILT.for_service(false), 30 * SECOND);
+        assert_eq!(StopTimes { timeout: Some(15 * SECOND), ..BUILT }.for_service(false), 10 * SECOND);
+        assert_eq!(StopTimes { timeout: None, ..BUILT }.for_service(false), 30 * SECOND);
     }
 }
