@@ -96,6 +96,14 @@ fn planned_rounds_log_no_warning_and_a_kill_logs_one() {
         }
     }
 
+    // A name that has just left counts until the members have agreed to drop it.
+    for node in &nodes {
+        until("the quorum can spare a node", || {
+            let quorum = node.get("/v1/hubs").1[0]["quorum"].clone();
+            when(quorum["margin"] == 1 && quorum["needed"] == 2, quorum)
+        });
+    }
+
     let places = settled(&Vec::from_iter(&nodes), CHILDREN);
     let killed = nodes.remove(0);
     let name = killed.name.clone();
