@@ -20,3 +20,8 @@ fn the_shop_follows_the_release_of_protocol_6() {
 fn the_shop_follows_the_release_of_protocol_7() {
     release().assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/protocol-7.json"));
 }
+
+#[test]
+fn the_shop_follows_the_first_description_with_parameters() {
+    release().assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/with-parameters.json"));
+}
