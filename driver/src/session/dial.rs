@@ -161,7 +161,7 @@ async fn dial_one<R: Runtime, T: Transport>(
 
 const ONLY_SELF_TEXT: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
 
-/// What the log calls `at`, one of the addresses that `addr` resolves to.
+/// The name in the log for `at`, one of the addresses that `addr` resolves to.
 fn name_in_log(addr: &Addr, at: &Addr) -> Addr {
     if addr == at {
         addr.clone()
