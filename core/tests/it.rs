@@ -4,9 +4,9 @@
 
 mod compat;
 mod config_text;
-mod handover;
 mod hub;
 mod messages;
+mod migration;
 mod peers;
 mod placement;
 mod quorum;

@@ -1,5 +1,5 @@
 //! Takes names out of the quorum: those that an operator forgets, and those of nodes that leave a cluster which has
-//! grown. `docs/internals/ALGORITHM.md` argues why that is safe, and `simtests/tests/protocol/roster.rs` is its model.
+//! grown. `docs/internals/ALGORITHM.md` argues why that is safe, and `simtests/tests/placement_model/roster.rs` is its model.
 //!
 //! The cluster shrinks in steps, which the first member of a complete view takes. Each step begins a new epoch of the
 //! `QuorumMemory`, and either drops names and keeps the size, or lowers the size by one. So the quorums before and

@@ -10,7 +10,7 @@ use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::{ExitReason, Hub};
 
-use crate::handover::steps::{Moving, hot};
+use crate::migration::steps::{Moving, hot};
 use crate::world::build::{children, config, direction, start};
 use crate::world::{World, hub_id, id, node, spec};
 

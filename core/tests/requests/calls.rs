@@ -8,7 +8,7 @@ use process_hub_core::id::{Boot, Member, NodeId, Pid, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{CallError, StopOptions, Target};
 
-use crate::handover::steps::{Moving, cold};
+use crate::migration::steps::{Moving, cold};
 use crate::world::build::config;
 use crate::world::{World, hub_id, id, node};
 

@@ -8,7 +8,7 @@ use process_hub_core::id::RequestId;
 use process_hub_core::internals::{HubInput, HubMessage, WireTrace};
 use process_hub_core::request::Target;
 
-use crate::handover::steps::{Moving, hot};
+use crate::migration::steps::{Moving, hot};
 use crate::world::{World, hub_id, id};
 
 const HEADER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";

@@ -21,7 +21,7 @@ const CHILD_OF_N1: &str = "a";
 
 /// Explores a scenario, and compares its number of states with the recorded count.
 fn check(name: &str, scenario: Scenario) {
-    let limit = counts::limit("model", name);
+    let limit = counts::limit("hub_interleavings", name);
     // Zero means no limit.
     let checker = Cluster::new(scenario)
         .checker()
@@ -39,7 +39,7 @@ fn check(name: &str, scenario: Scenario) {
 
     // With the `sabotage` feature hubs have extra state, so the counts differ.
     if !cfg!(feature = "sabotage") {
-        counts::compare("model", name, checker.unique_state_count());
+        counts::compare("hub_interleavings", name, checker.unique_state_count());
     }
 }
 

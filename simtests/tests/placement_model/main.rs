@@ -22,7 +22,7 @@
 
 mod cluster;
 mod conformance;
-#[path = "../model/counts.rs"]
+#[path = "../hub_interleavings/counts.rs"]
 mod counts;
 mod decide;
 mod declared;

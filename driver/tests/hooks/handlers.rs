@@ -1,6 +1,6 @@
 //! Hook handlers: registration before and after the hub starts, order, cancellation, and isolation of their failures.
 
-#[path = "../../fuzz/bodies/hooks.rs"]
+#[path = "../../../fuzz/bodies/hooks.rs"]
 mod any_order;
 
 use std::time::Duration;

@@ -12,7 +12,7 @@ use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::steering::Steer;
 use process_hub_core::{ExitReason, Hub, StateUse, StopReason};
 
-use crate::handover::steps::{Moving, cold, hot};
+use crate::migration::steps::{Moving, cold, hot};
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A stopping copy still acknowledges a repeated offer of a state that it has merged. Otherwise its successor would

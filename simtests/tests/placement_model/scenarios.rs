@@ -74,7 +74,7 @@ fn more() -> u8 {
 }
 
 fn explore(name: &str, scenario: Scenario) {
-    let limit = counts::limit("protocol", name);
+    let limit = counts::limit("placement_model", name);
     // Zero means no limit.
     let checker = scenario
         .checker()
@@ -89,7 +89,7 @@ fn explore(name: &str, scenario: Scenario) {
 
     println!("{name}: {} states, at most {} steps", checker.unique_state_count(), checker.max_depth() - 1);
     checker.assert_properties();
-    counts::compare("protocol", name, checker.unique_state_count());
+    counts::compare("placement_model", name, checker.unique_state_count());
 }
 
 #[test]

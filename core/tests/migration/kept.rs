@@ -7,7 +7,7 @@ use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage};
 
-use crate::handover::steps::{Moving, cold};
+use crate::migration::steps::{Moving, cold};
 use crate::world::{id, node};
 
 /// Waits for the next effects on the child. Returns the milliseconds waited and the effects.

@@ -8,7 +8,7 @@ use driver::{ChildAddress, EndReason, NodeHandle, ServeCause};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::moving_subscriptions::{Nodes, Ticker, move_on, number, swaps};
+use crate::streams::moving_subscriptions::{Nodes, Ticker, move_on, number, swaps};
 use crate::support::{Network, cluster_of, config, id, log, node, until};
 
 const SECOND: Duration = Duration::from_secs(1);

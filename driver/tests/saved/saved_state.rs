@@ -15,7 +15,7 @@ use driver::{Hub, NodeHandle, SteerError};
 use crate::support::{Network, TestRuntime, hub, log, options};
 
 /// A saved state file of node `n1` in hub `demo` of cluster `c`. The node is cordoned: it takes no new children.
-const FIXTURE: &[u8] = include_bytes!("../../fuzz/seeds/saved_load/cordoned.phstate");
+const FIXTURE: &[u8] = include_bytes!("../../../fuzz/seeds/saved_load/cordoned.phstate");
 
 /// An in-memory disk that stores the saved state of one hub, but does not save its children.
 #[derive(Clone, Default)]

@@ -56,7 +56,7 @@ async fn each_node_has_separate_resources() {
 async fn missing_resources_are_named_in_errors() {
     let node = node(&Network::default(), "n1", &[]).await;
     let error = node.hub(config()).child::<User>().start().await.unwrap_err().to_string();
-    assert!(error.starts_with("kind `user` needs a resource of type `it::resources::Pool`"), "{error}");
+    assert!(error.starts_with("kind `user` needs a resource of type `it::instance::resources::Pool`"), "{error}");
 
     let hub = node.hub(config()).child::<User>().resource(Pool("n1")).start().await.unwrap();
     let failure = hub

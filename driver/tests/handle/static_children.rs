@@ -8,8 +8,8 @@ use std::time::Duration;
 use driver::{Child, ChildError, ChildSpec, Context, Hub, HubConfig, Restart, SpecExt, StartCause};
 use tokio::time::sleep;
 
+use crate::reporting::symptoms::checks;
 use crate::support::{Network, config, id, node, until};
-use crate::symptoms::checks;
 
 #[derive(Default)]
 struct Database {

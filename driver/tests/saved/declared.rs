@@ -1,6 +1,6 @@
 //! Hubs save their declared children in a store, and restore them from it.
 
-#[path = "../../fuzz/bodies/saved_load.rs"]
+#[path = "../../../fuzz/bodies/saved_load.rs"]
 mod saved_load;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -266,7 +266,7 @@ proptest! {
         flips in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4),
         noise in proptest::collection::vec(any::<u8>(), 0..200),
     ) {
-        for mut bytes in [[vec![1], part()].concat(), include_bytes!("../../fuzz/seeds/saved_load/state").to_vec()] {
+        for mut bytes in [[vec![1], part()].concat(), include_bytes!("../../../fuzz/seeds/saved_load/state").to_vec()] {
             for (at, to) in &flips {
                 let at = 1 + at.index(bytes.len() - 1);
                 bytes[at] = *to;
@@ -279,7 +279,7 @@ proptest! {
 
 #[tokio::test(start_paused = true)]
 async fn restored_children_start_as_recovered() {
-    use crate::start_cause::Why;
+    use crate::instance::start_cause::Why;
 
     let disk = Disk::default();
     for (boot, cause) in [(1, "New"), (2, "Recovered")] {

@@ -11,9 +11,9 @@ use driver::{Child, ChildError, ChildSpec, Context, Hub, NodeHandle, NotReady, S
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::instance::timers::Order;
+use crate::reporting::symptoms::checks;
 use crate::support::{Ask, Counter, Network, config, id, log, node, until};
-use crate::symptoms::checks;
-use crate::timers::Order;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const HOT: Migration = Migration::hot_swap();

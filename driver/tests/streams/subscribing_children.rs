@@ -7,7 +7,7 @@ use driver::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::moving_subscriptions::{Nodes, Quirk, Ticker, move_on, number, swaps};
+use crate::streams::moving_subscriptions::{Nodes, Quirk, Ticker, move_on, number, swaps};
 use crate::support::{Network, id, node, until};
 
 #[derive(Default, Serialize, Deserialize)]

@@ -1,0 +1,8 @@
+//! The ways in which a message reaches a child.
+
+mod direct;
+mod frames;
+mod groups;
+#[cfg(feature = "json")]
+mod json;
+mod shortcuts;

@@ -1,0 +1,14 @@
+//! One running child: its mailbox, timers, tasks, watches and end.
+
+mod attached;
+mod background;
+mod blocked;
+mod ends;
+mod kind_defaults;
+mod mailboxes;
+mod overflow;
+mod passivation;
+mod resources;
+pub(crate) mod start_cause;
+pub(crate) mod timers;
+mod watches;

@@ -1,0 +1,4 @@
+//! Nodes that leave their cluster.
+
+mod leave_account;
+mod successors;

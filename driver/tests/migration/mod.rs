@@ -1,0 +1,10 @@
+//! Children that move, with their state and belongings.
+
+mod belongings;
+mod busy_children;
+mod crossings;
+mod defer_move;
+mod handover;
+mod moving_mailboxes;
+mod survival;
+mod timers_left_behind;

@@ -1,0 +1,4 @@
+//! The files in which a hub outlasts its node.
+
+mod declared;
+mod saved_state;

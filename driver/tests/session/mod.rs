@@ -1,0 +1,5 @@
+//! The links between nodes.
+
+mod joining;
+mod links;
+mod names;
