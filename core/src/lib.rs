@@ -129,6 +129,8 @@ pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, Sta
 pub use invariant::CHECKS_INVARIANTS;
 #[doc(inline)]
 pub use leave::LeaveAccount;
+#[doc(hidden)]
+pub use migration::WaitingState;
 pub use node::{Breach, BreachKind, MemberInfo, MemberState, Node};
 pub use overdue::{Awaited, Overdue, OverdueStop};
 pub use peers::departure::{NeededForQuorum, Stayed};

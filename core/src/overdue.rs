@@ -269,7 +269,7 @@ impl EffectTracker {
             Effect::Stop { hub, sequence, deadline, .. } => {
                 return self.stops.push_back((now + *deadline + *deadline, hub.clone(), *sequence));
             }
-            Effect::Serve { hub, sequence, .. } => {
+            Effect::BeginServing { hub, sequence, .. } | Effect::Serve { hub, sequence, .. } => {
                 let key = (Awaited::TakeState, of(hub, *sequence));
                 if let Some((sign, _)) = self.late.get_mut(&key) {
                     *sign = PendingEvidence::Cancelled(now + LONG_TIMEOUT);

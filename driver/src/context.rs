@@ -9,10 +9,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Restart, Role};
 use process_hub_core::{ExitReason, Time};
+use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
 use crate::clock::Clock;
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
+use crate::instance::beginning::Duty;
 use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::Mailbox;
 use crate::instance::progress::OpenTask;
@@ -48,8 +50,7 @@ pub struct Context<C: Child> {
     cause: StartCause,
     /// The cause for the next [`Child::begin_serving`]; `None` while the instance serves.
     pub(crate) next_serve_cause: Option<ServeCause>,
-    /// Whether a failure now would be retried from the snapshot, and so need not end the instance.
-    pub(crate) may_retry: bool,
+    pub(crate) duty: Duty,
     end: Option<Box<StopCause>>,
     // Boxed, because most children have no timers, tasks or deferred replies.
     pub(crate) background: Option<Box<Background<C>>>,
@@ -74,34 +75,10 @@ impl<C: Child> Context<C> {
             role,
             cause,
             next_serve_cause: Some(ServeCause::Started),
-            may_retry: false,
+            duty: Duty::Serving,
             end: None,
             background: None,
         }
-    }
-
-    /// Makes this the context for a retry of the same instance, and returns the old one. The parts stay that others know
-    /// under the instance's id: its deferral and its log of events.
-    pub(crate) fn reset(&mut self) -> Self {
-        let mut new = Self::new(
-            self.hub.clone(),
-            self.mailbox.clone(),
-            self.spec.clone(),
-            self.sequence,
-            self.token.clone(),
-            self.role,
-            self.cause,
-        );
-        new.may_retry = true;
-
-        if let Some(old) = &mut self.background {
-            let kept = new.background.get_or_insert_default();
-            kept.deferral = old.deferral.take();
-            #[cfg(feature = "streams")]
-            std::mem::swap(&mut kept.publishing, &mut old.publishing);
-        }
-
-        std::mem::replace(self, new)
     }
 }
 
@@ -337,7 +314,8 @@ impl<C: Child> Context<C> {
     /// next `get_or_start` does not return the exiting instance. A permanent child needs no report: its messages wait
     /// for the next instance.
     pub(crate) fn report_ending(&self, reason: ExitReason) {
-        if self.spec.restart != Restart::Permanent && (!self.may_retry || matches!(reason, ExitReason::Normal)) {
+        // The end of an instance that does not serve yet only aborts a move.
+        if self.spec.restart != Restart::Permanent && matches!(self.duty, Duty::Serving | Duty::Frozen) {
             let hub = self.hub.shared();
             hub.report(self.sequence, Report::Ending(reason, hub.unapplied_endings.clone()));
         }
@@ -359,7 +337,33 @@ impl<C: Child> Context<C> {
     }
 
     pub(crate) fn take_end(&mut self) -> Option<StopCause> {
-        self.end.take().map(|cause| *cause)
+        self.end.take_if(|cause| !self.duty.delays_end(cause)).map(|cause| *cause)
+    }
+
+    /// The error that the child has passed to [`Context::fail`].
+    pub(crate) fn failure(&self) -> Option<SmolStr> {
+        match self.end.as_deref()? {
+            StopCause::Failed(error) => Some(error.clone().into_text()),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn take_failure(&mut self) -> Option<StopCause> {
+        self.end
+            .take_if(|cause| matches!(**cause, StopCause::Failed(_)))
+            .map(|cause| *cause)
+    }
+
+    /// Lets the instance handle messages, or end if it has wished to meanwhile.
+    pub(crate) fn serve(&mut self) {
+        let was_delayed = matches!(self.duty, Duty::Standby | Duty::Beginning);
+        self.duty = Duty::Serving;
+        if was_delayed && self.is_ending() {
+            self.report_ending(self.failure().map_or(ExitReason::Normal, ExitReason::Error));
+        }
+
+        #[cfg(feature = "streams")]
+        self.announce_events();
     }
 
     pub(crate) fn set_role(&mut self, role: Role, token: Token) {

@@ -28,8 +28,6 @@ pub struct State {
 /// The outcome of a state in a callback. The callback's result does not show it, since an error is any text.
 #[derive(Default)]
 struct Decoding {
-    /// Whether the last decoding has failed.
-    has_failed: bool,
     /// The ignored fields of the read that has skipped least. A callback may look at a part of the state first.
     ignored: Option<IgnoredFields>,
 }
@@ -83,8 +81,7 @@ impl State {
     /// # Errors
     /// When the state is not exactly one value of that type.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, ChildError> {
-        let decoded = codec::decode_state_with_ignored(&self.bytes).map_err(ChildError::from);
-        let (value, ignored) = self.note_decoding(decoded)?;
+        let (value, ignored) = codec::decode_state_with_ignored(&self.bytes)?;
         if let Some(mut decoding) = self.decoding()
             && decoding.ignored.as_ref().is_none_or(|before| ignored.bytes < before.bytes)
         {
@@ -109,17 +106,6 @@ impl State {
     /// Wraps a state received from another copy. Its size has already been checked.
     pub(crate) fn received(bytes: Bytes) -> State {
         State { bytes, decoding: Some(Arc::default()) }
-    }
-
-    pub(crate) fn note_decoding<T>(&self, result: Result<T, ChildError>) -> Result<T, ChildError> {
-        if let Some(mut decoding) = self.decoding() {
-            decoding.has_failed = result.is_err();
-        }
-        result
-    }
-
-    pub(crate) fn is_undecodable(&self) -> bool {
-        self.decoding().is_some_and(|decoding| decoding.has_failed)
     }
 
     pub(crate) fn ignored_fields(&self) -> Vec<String> {

@@ -71,8 +71,7 @@ pub trait Children {
     /// Gives a new child the state of its predecessor. The state is empty if the predecessor had none to give.
     ///
     /// # Errors
-    /// The node refuses this child, which goes on elsewhere with its state. After two such errors with the states of older
-    /// nodes, the node refuses the whole kind and is not ready, until a later try succeeds.
+    /// The move is aborted, and the child goes on where it was. This node refuses the kind until a later try succeeds.
     fn load(&mut self, child: &mut Self::Child, state: &[u8]) -> Result<(), BoxError>;
 
     /// Offers a child the state of a duplicate, which has run on the other side of a partition. By default that state
@@ -86,6 +85,16 @@ pub trait Children {
 
     /// The child begins to handle messages, goes on after a failed move, or has a new role.
     fn serve(&mut self, _child: &mut Self::Child, _instance: &Instance) {}
+
+    /// Like [`serve`](Self::serve), for a child that can fail to begin serving, for example when it claims a row of a
+    /// database. The node calls this method instead, except for a new role. By default it calls `serve`.
+    ///
+    /// # Errors
+    /// The child's start fails, or its move is aborted. A state that was handed over is kept, and is tried again.
+    fn try_serve(&mut self, child: &mut Self::Child, instance: &Instance) -> Result<(), BoxError> {
+        self.serve(child, instance);
+        Ok(())
+    }
 
     /// Takes the watches that the child wants to begin or end. Called after `start`, `serve`, `handle` and
     /// `watch_ended`, and before `save`. Pass each change once. With handover, the watches move with the child.

@@ -87,7 +87,7 @@ impl<C> Embedded<C> {
 
     fn unopened(setup: &mut Setup) -> Result<Self, EmbedError> {
         setup.options.reports_room = true;
-        setup.options.reports_trials = true;
+        setup.options.confirms_serving = true;
         setup.options.accounting.answers_abandon = true;
         let (node, links) = setup.node_and_links()?;
         Ok(Self {

@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::{
-    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace, Trial,
+    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace,
 };
 use process_hub_core::host::idle;
 use process_hub_core::host::room::{RoomWait, Usage};
@@ -30,8 +30,9 @@ pub(crate) type Key = (HubId, u64);
 ///
 /// In each turn of its loop, the driver passes every effect to [`apply`](Self::apply), calls [`run`](Self::run), and
 /// passes each [`next_input`](Self::next_input) to the node, ahead of all other inputs. Open the hub with
-/// [`reports_room`](process_hub_core::config::HubOptions::reports_room), so that a move overflows no mailbox. The
-/// children's watches use request ids from `u64::MAX` downwards.
+/// [`reports_room`](process_hub_core::config::HubOptions::reports_room), so that a move overflows no mailbox, and
+/// with [`confirms_serving`](process_hub_core::config::HubOptions::confirms_serving), so that a failed move costs no
+/// state. The children's watches use request ids from `u64::MAX` downwards.
 #[derive(Debug)]
 pub struct Instances<C> {
     all: BTreeMap<Key, Running<C>>,
@@ -62,6 +63,8 @@ struct Running<C> {
     child: C,
     /// False for a standby, and for a frozen instance.
     serves: bool,
+    /// Whether the child has begun to serve, and awaits the node's `Serve`.
+    has_begun: bool,
     mailbox: VecDeque<QueuedMessage>,
     /// Whether the instance is in `ready` or `busy`.
     is_scheduled: bool,
@@ -136,12 +139,25 @@ impl<C> Instances<C> {
             Effect::Start { hub, spec, pid, token, role, standby } => {
                 self.start(node.now(), children, Instance::new(hub, spec, pid, token, role), standby);
             }
+            Effect::BeginServing { hub, sequence, token, .. } => {
+                let key = (hub, sequence);
+                let running = self.all.get_mut(&key)?;
+                running.instance.token = token;
+
+                let result = children.try_serve(&mut running.child, &running.instance).map_err(text);
+                running.has_begun = result.is_ok();
+                self.report(key, ChildEvent::ServingBegun { result });
+            }
             Effect::Serve { hub, sequence, token, .. } => {
                 let key = (hub, sequence);
                 let running = self.all.get_mut(&key)?;
                 running.instance.token = token;
                 running.serves = true;
-                children.serve(&mut running.child, &running.instance);
+
+                // Without `confirms_serving`, this effect comes alone.
+                if !mem::take(&mut running.has_begun) {
+                    children.serve(&mut running.child, &running.instance);
+                }
                 self.report_watches(children, &key);
                 self.schedule(key);
             }
@@ -192,16 +208,7 @@ impl<C> Instances<C> {
                     }
                 };
 
-                let result = result.map_err(text);
-                if why == StateUse::Handover {
-                    let trial = match &result {
-                        Ok(()) if state.is_empty() => Trial::Inconclusive,
-                        Ok(()) => Trial::Passed,
-                        Err(reason) => Trial::Undecodable { reason: reason.clone() },
-                    };
-                    self.report(key.clone(), ChildEvent::StateTried { trial });
-                }
-                self.report(key, ChildEvent::StateTaken { result });
+                self.report(key, ChildEvent::StateTaken { result: result.map_err(text) });
             }
             Effect::Stop { hub, sequence, why, .. } => {
                 children.stop(self.end(&hub, sequence, ExitReason::Shutdown)?, why);
@@ -390,7 +397,11 @@ impl<C> Instances<C> {
         self.watches.change(&key, watch_changes(children, &mut child), true);
 
         if !standby {
-            children.serve(&mut child, &instance);
+            if let Err(error) = children.try_serve(&mut child, &instance) {
+                self.watches.watcher_ended(&key);
+                children.stop(child, StopReason::NotNeeded);
+                return self.report(key, ChildEvent::StartFailed { reason: text(error) });
+            }
             self.watches.change(&key, watch_changes(children, &mut child), false);
         }
 
@@ -402,6 +413,7 @@ impl<C> Instances<C> {
             instance,
             child,
             serves: !standby,
+            has_begun: false,
             mailbox: VecDeque::new(),
             is_scheduled: false,
             idle_checks: 0,

@@ -157,6 +157,8 @@ fn child(event: &ChildEvent) -> String {
         }
         ChildEvent::StateTaken { result: Ok(()) } => "has taken the state over".to_owned(),
         ChildEvent::StateTaken { result: Err(error) } => format!("rejects the state: {error}"),
+        ChildEvent::ServingBegun { result: Ok(()) } => "has begun to serve".to_owned(),
+        ChildEvent::ServingBegun { result: Err(error) } => format!("cannot begin to serve: {error}"),
         other => format!("reports: {}", describe_debug(other)),
     }
 }

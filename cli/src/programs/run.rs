@@ -145,7 +145,16 @@ impl Job {
         let config = allowed::effective_config(hub);
         let takeover = (config.lease + config.stop_timeout + config.pause_bound).as_secs_f32();
         match (hub.readiness(), hub.operator().lock_cause()) {
-            (Ok(()) | Err(NotReady::NeededForQuorum | NotReady::TryingStates | NotReady::UndecodableStates), _) => {}
+            (
+                Ok(())
+                | Err(
+                    NotReady::NeededForQuorum
+                    | NotReady::TryingStates
+                    | NotReady::UndecodableStates
+                    | NotReady::CannotStart,
+                ),
+                _,
+            ) => {}
             (Err(NotReady::Locked | NotReady::Joining), Some(lock @ (Lock::TooFewNodes(_) | Lock::Restarting(_))))
                 if !has_served =>
             {

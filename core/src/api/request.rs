@@ -300,6 +300,12 @@ pub enum CallError {
     /// The hub has no quorum. The message was not handled.
     #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
+    /// The call has timed out while no instance could begin to serve with the child's state. The text has the cause.
+    /// The message was not handled.
+    #[error("child `{0}` does not serve: {1}; try again later")]
+    // Only the caller's own node raises this error, so it is no part of the protocol.
+    #[serde(skip)]
+    NotServing(ChildId, SmolStr),
 }
 
 crate::debug_as_sentence!(StartError, StopError, GetOrStartError, ResetError, LeaveHubError, CallError);
@@ -309,9 +315,12 @@ impl CallError {
     #[must_use]
     pub fn may_have_been_handled(&self) -> bool {
         match self {
-            Self::NotFound(_) | Self::UnknownHub(_) | Self::Overloaded(_) | Self::TooLarge { .. } | Self::Locked(_) => {
-                false
-            }
+            Self::NotFound(_)
+            | Self::UnknownHub(_)
+            | Self::Overloaded(_)
+            | Self::TooLarge { .. }
+            | Self::Locked(_)
+            | Self::NotServing(..) => false,
             Self::Failed(..) => !self.is_undecodable(),
             Self::Timeout(_) | Self::Gone(_) => true,
         }

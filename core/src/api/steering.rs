@@ -109,6 +109,12 @@ pub enum Steer {
         /// How long to wait for all members to answer.
         timeout: Duration,
     },
+    /// Drop a child's state that waits on this node because no instance can begin to serve with it. The child then
+    /// starts from its arguments. Answered by [`Steered::Done`].
+    DropState {
+        /// The child.
+        id: ChildId,
+    },
 }
 
 /// The outcome of a [`Steer`] that was not refused.
@@ -215,6 +221,9 @@ pub enum SteerError {
         "child `{0}` keeps its pin, because its hub's distribution places children only by pins: migrate it instead"
     )]
     PinNeeded(ChildId),
+    /// The child serves, or its state is on another node. Nothing changed.
+    #[error("no state of child `{0}` waits on this node: ask the node whose finding `state_waits` names the child")]
+    NoWaitingState(ChildId),
 }
 
 crate::debug_as_sentence!(SteerError);

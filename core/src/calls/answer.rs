@@ -4,11 +4,15 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use super::Calls;
+use smol_str::{SmolStr, format_smolstr};
+
+use super::{Calls, Routes};
 use crate::driver::{CallKey, DropCause};
 use crate::id::{ChildId, Member};
 use crate::peers::Topology;
 use crate::protocol::HubMessage;
+use crate::protocol::RowState;
+use crate::registry::Key;
 use crate::request::CallError;
 use crate::step::Step;
 use crate::time::Time;
@@ -80,17 +84,22 @@ impl Calls {
     }
 
     /// Times out up to `most` calls whose deadline is not after `now`, and sends the receipts that are due.
-    pub(crate) fn expire(&mut self, step: &mut Step<'_>, now: Time, most: usize) {
+    pub(crate) fn expire(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, now: Time, most: usize) {
         self.is_in_leave_grace &= Some(now) < self.leave_grace_end;
         self.receipts.send_due(step);
 
         for _ in 0..most {
             let Some(&(_, number)) = self.deadlines.first().filter(|(at, _)| *at <= now) else { break };
 
-            // A sender that waits for room learns for certain that its message was not handled.
-            let call = self.open.get(&number);
-            let is_unsent = call.is_some_and(|call| call.options.waits_for_room && self.is_waiting(&call.key, number));
-            self.fail(step, number, if is_unsent { CallError::Overloaded } else { CallError::Timeout });
+            let unsent = self.open.get(&number).filter(|call| self.is_waiting(&call.key, number));
+            match unsent.map(|call| (call, cause_of_wait(routes, &call.key))) {
+                Some((call, Some(cause))) => {
+                    self.answer(step, number, Err(CallError::NotServing(call.key.id.clone(), cause)));
+                }
+                // A sender that waits for room learns for certain that its message was not handled.
+                Some((call, None)) if call.options.waits_for_room => self.fail(step, number, CallError::Overloaded),
+                _ => self.fail(step, number, CallError::Timeout),
+            }
         }
     }
 
@@ -99,4 +108,16 @@ impl Calls {
         self.callers.expire_replies(now);
         self.mail.forget_old_casts(now);
     }
+}
+
+/// Why no instance takes the child's messages, if its state waits for one.
+fn cause_of_wait(&Routes { site, placement, .. }: &Routes<'_>, key: &Key) -> Option<SmolStr> {
+    let mut rows = site.registry.peer_rows(key).chain(site.registry.own_row(key));
+    let holder = site.registry.node_of(rows.find(|row| row.state == RowState::Kept)?);
+
+    let own_failure = site.supervisor.last_failure(key).filter(|(node, _)| node == holder);
+    let reason = own_failure
+        .map(|(_, reason)| reason.clone())
+        .or_else(|| placement.hold_up(site, key))?;
+    Some(format_smolstr!("its state waits on node `{holder}`: {reason}"))
 }

@@ -1,9 +1,10 @@
 //! Which node confirms a cast while no instance of its child takes messages.
 //!
-//! The next instance may be waiting for the cast's sender, in its `start` or `accept_handover`, and so may the last one
+//! The next instance may be waiting for the cast's sender, in any callback before it serves, and so may the last one
 //! in its `stop`. So a callback's cast, and one that waits for room, waits only briefly for an instance. Its node then
 //! *offers* the cast to the *keeper*, the node whose backlog the next instance gets first. With handover that is the
-//! predecessor's node until `Commit`, so one sender's casts stay in one queue.
+//! predecessor's node until it sees the successor serve. The successor may serve by then, so a sender that has
+//! a keeper's confirmation asks that keeper for a flush before it sends to another node.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -99,13 +100,7 @@ pub(super) fn keeper<'a>(site: &'a Site, key: &Key) -> Option<&'a Member> {
 /// Whether a cast that this node keeps now still precedes all that its sender sends later.
 pub(super) fn may_keep_casts(routes: &Routes<'_>, key: &Key, backlog: &Backlog) -> bool {
     let site = routes.site;
-    let source = site
-        .registry
-        .own_row(key)
-        .and_then(|row| routes.migrations.source(row.sequence));
-
-    !source.is_some_and(|source| source.is_committed())
-        && !site.serves_elsewhere(key)
+    !site.serves_elsewhere(key)
         // The next instance's node awaits the casts that this node owns already, and so the later ones too.
         && (backlog.owns_casts() || keeper(site, key) == Some(&site.me))
         && !leaves_without_copy(site, key)

@@ -57,6 +57,7 @@ use crate::config::HubConfig;
 use crate::driver::{CallKey, DropCause};
 use crate::id::{Boot, ChildId};
 use crate::migration::Migrations;
+use crate::placement::Placement;
 use crate::registry::Key;
 use crate::sabotage::InjectedDefect;
 use crate::site::Site;
@@ -77,6 +78,8 @@ pub(crate) struct Routes<'a> {
     pub(crate) other_request_count: usize,
     /// A handover freezes its instance.
     pub(crate) migrations: &'a Migrations,
+    /// A child that its owner refuses goes to another node.
+    pub(crate) placement: &'a Placement,
 }
 
 /// All messages in flight on this node.

@@ -39,8 +39,10 @@ impl Calls {
         let next = match source {
             Some(source) => source.receiver(),
             None if site.serves_elsewhere(key) => None,
-            None => site
-                .successor(key)
+            None => routes
+                .placement
+                .stand_in(site, key)
+                .or_else(|| site.successor(key))
                 .and_then(|node| site.peers.get(&node))
                 .map(|peer| &peer.member),
         };

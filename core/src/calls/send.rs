@@ -239,6 +239,11 @@ impl Calls {
             return self.renumber(number);
         }
 
+        if reply.is_ok() && call.terms(step.now).form == Form::Cast {
+            // The cast may be in a keeper's backlog, and not yet in a mailbox.
+            self.mail.note_cast(step.now, call.key.clone(), from);
+        }
+
         self.answer(step, number, reply);
         None
     }

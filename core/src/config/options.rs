@@ -35,9 +35,13 @@ pub struct HubOptions {
     /// The only kinds that this node can run. The hub places a child of any other kind on a node that has the kind.
     /// Default: `None`, so the node takes every kind.
     pub kinds: Option<BTreeSet<Kind>>,
-    /// Whether the driver sends [`ChildEvent::StateTried`](crate::driver::ChildEvent::StateTried) for each state of a
-    /// handover. A new node then tries its first states before it is ready. Default: false.
+    /// Like `confirms_serving`, for a driver that sends [`ChildEvent::StateTried`](crate::driver::ChildEvent::StateTried)
+    /// instead. Its moves end before the successor has begun to serve, so they can lose states. Default: false.
     pub reports_trials: bool,
+    /// Whether the driver answers [`Effect::BeginServing`](crate::driver::Effect::BeginServing). A move then ends only
+    /// when its successor serves, the node refuses children that fail to move here, and a new node is ready only once
+    /// moved children serve on it. Default: false.
+    pub confirms_serving: bool,
     #[doc(hidden)]
     pub accounting: Accounting,
 }
@@ -51,6 +55,7 @@ impl Default for HubOptions {
             reports_room: false,
             kinds: None,
             reports_trials: false,
+            confirms_serving: false,
             accounting: Accounting::default(),
         }
     }
@@ -75,6 +80,7 @@ impl HubOptions {
         let startup = (self.startup_nodes != 1).then(|| ("startup_nodes", self.startup_nodes.to_smolstr()));
         let room = self.reports_room.then(|| ("reports_room", true.to_smolstr()));
         let trials = self.reports_trials.then(|| ("reports_trials", true.to_smolstr()));
+        let serving = self.confirms_serving.then(|| ("confirms_serving", true.to_smolstr()));
         let has_kinds = self.kinds.is_some().then(|| ("has_kinds", true.to_smolstr()));
         let kinds = self.kinds.iter().flatten().map(|kind| ("kind", kind.to_smolstr()));
 
@@ -93,6 +99,7 @@ impl HubOptions {
             .chain(startup)
             .chain(room)
             .chain(trials)
+            .chain(serving)
             .chain(has_kinds)
             .chain(kinds)
             .chain(stored)
@@ -109,6 +116,7 @@ impl HubOptions {
             "startup_nodes" => self.startup_nodes = value.parse().ok()?,
             "reports_room" => self.reports_room = value.parse().ok()?,
             "reports_trials" => self.reports_trials = value.parse().ok()?,
+            "confirms_serving" => self.confirms_serving = value.parse().ok()?,
             "has_kinds" => self.kinds = value.parse::<bool>().ok()?.then(BTreeSet::new),
             "kind" => _ = self.kinds.as_mut()?.insert(Kind::new(value).ok()?),
             "stored_kind" => _ = self.accounting.stored_kinds.insert(Kind::new(value).ok()?),

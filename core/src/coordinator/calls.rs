@@ -17,8 +17,13 @@ impl Hub {
             site: &self.site,
             other_request_count: self.open_requests() - self.calls.len(),
             migrations: &self.migrations,
+            placement: &self.placement,
         };
         act(&mut self.calls, &routes)
+    }
+
+    pub(super) fn expire_calls(&mut self, step: &mut Step<'_>, now: Time, most: usize) {
+        self.with_routes(|calls, routes| calls.expire(step, routes, now, most));
     }
 
     /// Sends the messages that wait for a serving copy of the child.

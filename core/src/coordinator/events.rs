@@ -14,6 +14,7 @@ use crate::registry::{Dot, Row};
 use crate::spec::{ChildSpec, Role};
 use crate::step::{Step, truncate_error};
 use crate::supervision::{announce_started, describe_exit, emit_role, ends_child};
+use crate::trials::FailedIn;
 
 impl Hub {
     pub(super) fn handle_child_event(&mut self, step: &mut Step<'_>, sequence: u64, event: ChildEvent) {
@@ -26,10 +27,13 @@ impl Hub {
         match event {
             ChildEvent::Started => self.child_started(step, sequence),
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, truncate_error(reason)),
-            ChildEvent::Exited { .. } if self.passes_state_on(sequence) => {
-                self.child_exited(step, sequence, &ExitReason::Shutdown)
+            ChildEvent::Exited { reason } => {
+                // The child goes on from its state, so neither its watchers nor its restart rule see a failure.
+                let state_waits = self.resuming_copy_exited(step, sequence, describe_exit(&reason))
+                    || self.migrations.ends_to_wait(sequence);
+                self.child_exited(step, sequence, if state_waits { &ExitReason::Shutdown } else { &reason });
             }
-            ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
+            ChildEvent::ServingBegun { result } => self.serving_begun(step, sequence, result),
             ChildEvent::Replied { call, reply } => {
                 self.calls
                     .child_replied(step, &self.site, &self.site.supervisor, sequence, &call, reply)
@@ -107,6 +111,7 @@ impl Hub {
     fn child_started(&mut self, step: &mut Step<'_>, sequence: u64) {
         self.site.supervisor.note_instance_up(sequence);
         self.migrations.free_start_slot(sequence);
+        self.trials.successors_mut().callback_ends(sequence);
 
         let Some(local) = self.site.supervisor.get(sequence) else { return };
         let key = local.key.clone();
@@ -142,6 +147,7 @@ impl Hub {
         if is_promoted || self.site.config().redundancy.signals(row.role) {
             emit_role(step, &self.site.registry, &key, &row);
         }
+        self.trials.instance_serves(step.now, &key, sequence);
         self.child_is_up(step, &key, &row);
 
         if self.site.supervisor.is_restart(&key) {
@@ -171,6 +177,7 @@ impl Hub {
         }
 
         if stood_by && !stopped {
+            self.successor_failed(step, &key, sequence, FailedIn::LaterCallback, describe_exit(reason));
             self.site
                 .supervisor
                 .plan_restart(step, self.site.membership.config(), &key, dot);

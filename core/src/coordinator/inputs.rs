@@ -177,7 +177,8 @@ impl Hub {
             }
             HubInput::Unreadable { id, reason } => {
                 self.placement
-                    .report_unreadable(step, &self.site, &mut self.outbox, &id, reason)
+                    .report_unreadable(step, &self.site, &mut self.outbox, &id, reason);
+                self.note_unreadable_spec(step, &id);
             }
             HubInput::CannotRun { id, reason } => {
                 self.placement

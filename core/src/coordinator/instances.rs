@@ -13,8 +13,9 @@ use crate::protocol::{Act, RowState};
 use crate::registry::{Dot, Key, ME, Row};
 use crate::request::ChildFailure;
 use crate::spec::Role;
-use crate::step::{Step, truncate_error};
+use crate::step::Step;
 use crate::supervision::{LocalInstance, announce_started, announce_superseded, emit_role, note_moving};
+use crate::trials::FailedIn;
 
 const NODE_IS_FULL: &str = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
 
@@ -33,11 +34,6 @@ impl Hub {
         invariant!(!self.site.is_stale(key), "[fresh] a node starts a child whose stop it may have missed");
 
         let reserved = record.own_row().map(|row| row.sequence);
-        let refusal = if *act == Act::Run {
-            self.placement.refused_start(&self.site, key)
-        } else {
-            None
-        };
         let token = self.issue_child_token(step, key)?;
         // A restart that a view change delayed counts from now, not from its planned time.
         self.site.supervisor.restart_began(key, step.now);
@@ -50,6 +46,8 @@ impl Hub {
             }
         };
         self.migrations.note_instance_start(step.now, &self.site, key, sequence, act);
+        self.trials
+            .instance_starts(step.now, &self.site, key, &spec.kind, sequence, act);
 
         let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), token);
         let role = self.site.config().redundancy.first_role();
@@ -61,8 +59,8 @@ impl Hub {
         self.site.registry.put_row(key, row);
 
         let is_full = self.site.registry.host_row_count(ME) > limits::ROWS;
-        if let Some(reason) = is_full.then(|| SmolStr::new_static(NODE_IS_FULL)).or(refusal) {
-            self.fail_start(step, sequence, truncate_error(reason), false);
+        if is_full {
+            self.fail_start(step, sequence, SmolStr::new_static(NODE_IS_FULL), false);
             return None;
         }
 
@@ -155,6 +153,7 @@ impl Hub {
 
         // Emit pending starts first, in case this instance starts and stops in the same step.
         self.site.supervisor.announce_starts(step, self.site.membership.config());
+        self.migrations.standby_is_stopped(step.now, &self.site, key, sequence);
         self.note_losses_of_stop(key, sequence, why);
 
         let was_up = self
@@ -246,7 +245,7 @@ impl Hub {
             // Cancel the back-off that followed a failed move: it applied only to this copy.
             self.site.supervisor.cancel_backoff(&key);
         }
-        if self.site.supervisor.is_starting(sequence) {
+        if self.site.supervisor.is_starting(sequence) || self.migrations.is_standby(sequence) {
             self.migrations.note_unstarted(&key, sequence);
         }
 
@@ -289,6 +288,10 @@ impl Hub {
             ExitReason::Error(reason.clone())
         };
         self.note_end(step.now, sequence, local.stop_reason, &exit);
+
+        if local.stop_reason.is_none() {
+            self.successor_failed(step, &key, sequence, FailedIn::Start, reason.clone());
+        }
 
         let kept = self.migrations.keep_inherited_state(&self.site, &key, sequence);
         if kept {
@@ -359,6 +362,7 @@ impl Hub {
     pub(super) fn keep_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.migrations.keep_state(step.now, &self.site, key, sequence);
         self.site.supervisor.keep_state(sequence);
+        self.trials.instance_ended(sequence);
         self.site.registry.edit_own_row(key, |row| row.state = RowState::Kept);
         self.publish_row(key);
         step.queue_reconcile(key);

@@ -10,7 +10,7 @@ use crate::step::Step;
 impl Hub {
     /// Begins to end all instances, and keeps the states that they hand over.
     pub(super) fn begin_to_lock(&mut self, step: &mut Step<'_>) {
-        self.migrations.suspend_for_quorum_loss(&self.site);
+        self.migrations.suspend_for_quorum_loss(step.now, &self.site);
         self.abandon_starts(step);
         self.work.lock_cursor = Some(0);
         self.stop_locked_instances(step);

@@ -7,12 +7,13 @@ use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Effect, QueuedMessage, StopReason};
-use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, emit_serve};
+use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, TakerWait};
 use crate::protocol::{Act, HubMessage, RowState};
 use crate::registry::Key;
 use crate::step::Step;
 use crate::supervision::announce_started;
 use crate::time::Time;
+use crate::trials::{FailedIn, Origin};
 
 impl Hub {
     /// Makes the change to a local instance that its handover needs.
@@ -54,6 +55,10 @@ impl Hub {
             HandoverAction::Reclaim => self.start_from_kept_state(step, key, sequence),
             HandoverAction::Serve => self.serve(step, key, sequence),
             HandoverAction::Abort => self.abort_standby(step, key, sequence),
+            HandoverAction::Fail(reason) => {
+                self.successor_failed(step, key, sequence, FailedIn::LaterCallback, reason);
+                self.abort_standby(step, key, sequence);
+            }
             HandoverAction::Reject(answer) => {
                 let (to, message) = *answer;
                 self.abort_standby(step, key, sequence);
@@ -63,13 +68,17 @@ impl Hub {
     }
 
     /// Lets the copies of this leaving node wait for a member that can take their states.
-    pub(crate) fn await_successors(&mut self, until: Time) {
-        self.migrations.await_takers(until);
+    pub(crate) fn await_successors(&mut self, wait: TakerWait) {
+        // A forced leave lets some of the copies end that have waited so far.
+        if let Some(TakerWait::ForAnyTaker { .. }) = self.migrations.taker_wait() {
+            self.work.reconcile_all();
+        }
+        self.migrations.await_takers(wait);
     }
 
-    /// Lets those copies end, if their deadline is `by` or earlier.
-    pub(crate) fn end_successor_wait(&mut self, by: Time) {
-        if self.migrations.end_wait_for_takers(by) {
+    /// Lets those copies end, if their deadline has passed.
+    pub(super) fn end_successor_wait(&mut self, now: Time) {
+        if self.migrations.end_wait_for_takers(now) {
             self.work.reconcile_all();
         }
     }
@@ -93,12 +102,6 @@ impl Hub {
 
         let next = self.migrations.snapshot_taken(step, &self.site, &key, sequence, state);
         self.apply_handover_step(step, sequence, next);
-    }
-
-    /// Lets a frozen copy serve again, whose reconciliation then delivers its backlog.
-    fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        self.migrations.unfreeze(step, &self.site, key, sequence);
-        step.queue_reconcile(key);
     }
 
     /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
@@ -150,6 +153,7 @@ impl Hub {
         if let Some(begun) = begun
             && let Some(left) = left
         {
+            self.trials.successors_mut().set_origin(begun, Origin::ThisNode);
             self.migrations.inherit(step.now, begun, (self.site.me.clone(), sequence), left);
         }
         self.publish_row(key);
@@ -173,34 +177,8 @@ impl Hub {
         step.queue_reconcile(key);
     }
 
-    fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        invariant!(!self.site.quorum().is_locked(), "[lock] a standby serves in a locked hub");
-        invariant!(
-            self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
-            "[state-first] a standby serves without its state"
-        );
-
-        let is_outdated = self.migrations.standby_token_view(sequence) != Some(self.site.view.serial());
-        reached!(TokenRenewedToServe, if is_outdated);
-
-        // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
-        // issued a higher one.
-        let has_token = !is_outdated || self.renew_token(step, key);
-        if !has_token {
-            return;
-        }
-
-        self.migrations.standby_serves(key, sequence);
-        self.site.registry.edit_own_row(key, |row| row.state = RowState::Running);
-
-        let Some(row) = self.publish_row(key) else { return };
-        emit_serve(step, &self.site.registry, key);
-        self.child_is_up(step, key, &row);
-        step.queue_reconcile(key);
-    }
-
     /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
-    fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if sabotaged!(self, KeepStandby) {
             return;
         }

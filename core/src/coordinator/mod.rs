@@ -13,9 +13,9 @@
 //! | `presence`, `settings`, `view`, `streams` | this node joins, leaves, switches settings, and sends its changes |
 //! | `facts`, `lock`, `claims` | act on a change of the membership |
 //! | `events`, `requests`, `metadata` | instances' reports and callers' requests |
-//! | `trials` | whether this node can take the states that move here |
 //! | `reconcile` | decides on each child that an input has queued |
-//! | `migration`, `instances`, `ends` | move, start and stop a local instance |
+//! | `migration`, `serving`, `instances`, `ends` | move, start and stop a local instance |
+//! | `trials` | whether this node can take the children that move here |
 //! | `rows`, `declarations` | change the registry |
 //! | `losses` | the losses of a leave |
 //! | `calls`, `defects`, `status` | routes of calls, defects of tables, and queries |
@@ -44,6 +44,7 @@ mod repair;
 mod requests;
 mod rows;
 mod sabotage;
+mod serving;
 mod settings;
 mod status;
 mod steer;
@@ -435,6 +436,7 @@ impl Hub {
     pub fn set_options(&mut self, options: HubOptions) {
         self.site.membership.set_options(&options);
         self.calls.reports_room = options.reports_room;
+        self.migrations.confirms_serving = options.confirms_serving;
         self.trials = Trials::new(&options);
         self.placement.set_kinds(options.kinds);
         self.move_after_failures = options.move_after_failures;

@@ -105,7 +105,7 @@ impl Hub {
 
         self.metadata.expire(step, &self.site, END_OF_TIME, usize::MAX);
         self.calls.abandon_backlogs(step);
-        self.calls.expire(step, END_OF_TIME, usize::MAX);
+        self.expire_calls(step, END_OF_TIME, usize::MAX);
         self.advance_get_or_starts(step);
         self.get_or_starts.abandon(step);
         self.end_monitors(step.now, step.fx);

@@ -33,7 +33,7 @@ impl Hub {
 
     /// Makes the placement decision for a child if this node is its home, then carries out this node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
-        self.trials.child_changed(key);
+        self.trials.child_changed(&self.site, key);
         let record = self.site.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::own_row).cloned();
@@ -131,9 +131,11 @@ impl Hub {
         }
 
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
-        let is_refused = || self.placement.may_be_refused(&self.site, key);
-        let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act, is_refused));
+        let prospect = || self.placement.prospect(&self.site, key);
+        let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act, prospect));
         if self.migrations.source(sequence).is_some() {
+            self.migrations
+                .note_hold_up(sequence, || self.placement.hold_up(&self.site, key));
             let next = self
                 .migrations
                 .advance_source(step, &self.site, &mut self.work, key, sequence, act);
@@ -177,6 +179,11 @@ impl Hub {
         };
 
         if self.site.quorum().is_locked() || self.site.supervisor.is_backing_off(key) {
+            return;
+        }
+
+        // The home withdraws the order once it learns of this node's refusal. Until then, the child stays untouched.
+        if room.is_some() && self.placement.has_announced_failure_on(&self.site, key) {
             return;
         }
 

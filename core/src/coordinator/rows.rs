@@ -158,6 +158,7 @@ impl Hub {
         let pid = self.site.registry.pid(row);
         self.site.supervisor.clear_failure(key, &pid.node);
         self.placement.child_serves(key, row.dot());
+        self.trials.copy_serves(key);
         self.emit_registry_changed(step, &key.id);
 
         if sabotaged!(self, HookTwice) {
@@ -229,6 +230,7 @@ impl Hub {
         if end == RowEnd::Confirmed {
             let member = self.site.registry.host(row.host).member.clone();
             self.placement.claim_removed(key, &member.node, row.sequence);
+            self.trials.copy_ended(&self.site, key, row);
             self.migrations.source_gone(step, &self.site, key, &member, row);
         }
     }

@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 use crate::calls::Calls;
 use crate::config::HubConfig;
 use crate::coordinator::Hub;
+use crate::id::ChildId;
 use crate::id::NodeId;
+use crate::migration::WaitingState;
 use crate::peers::departure::NeededForQuorum;
 use crate::peers::forget::Crowded;
 use crate::peers::peer::Peer;
@@ -31,8 +33,8 @@ impl Hub {
     }
 
     /// Whether this node has joined the hub, has its registry, and is known to all other members. It can then accept
-    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum, leaves, or
-    /// [fails on the states](crate::driver::Trial) of a kind.
+    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves. In
+    /// its first minute, it also becomes unready if the children that move to it [fail](NotReady::UndecodableStates).
     ///
     /// # Errors
     /// The reason why the node is not ready.
@@ -46,20 +48,27 @@ impl Hub {
             self.site.disk().explain_not_ready(why, is_counted)
         })?;
 
-        if self.placement.steps_back(&self.site) {
-            return Err(NotReady::UndecodableStates);
-        }
-        if self.trials.is_trying() {
-            Err(NotReady::TryingStates)
-        } else {
-            Ok(())
-        }
+        self.trials.obstacle(&self.site, &self.placement).map_or(Ok(()), Err)
     }
 
-    /// One child of each kind on whose states this node has failed.
+    /// One child of each kind that cannot move to this node.
     #[doc(hidden)]
     pub fn refused_states(&self) -> impl Iterator<Item = RefusedState<'_>> {
         self.trials.refused_states()
+    }
+
+    /// One child whose `start` or `begin_serving` holds up a move to this node, and the number of such children.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn slow_successors(&self) -> Option<(&ChildId, usize)> {
+        self.trials.slow_successors()
+    }
+
+    /// One of the states that wait on this node for an instance that can begin to serve.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_state(&self) -> Option<WaitingState<'_>> {
+        self.migrations.waiting_state()
     }
 
     /// The number of the last write that the driver has confirmed with
@@ -138,7 +147,8 @@ impl Hub {
         self.site
             .supervisor
             .iter()
-            .filter(move |(_, local)| !local.is_kept_state && !elsewhere(&local.key))
+            .filter(|(sequence, local)| !local.is_kept_state || self.migrations.is_waiting(*sequence))
+            .filter(move |(_, local)| !elsewhere(&local.key))
             .map(|(_, local)| &local.key)
     }
 

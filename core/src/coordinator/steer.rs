@@ -22,6 +22,8 @@ impl Hub {
                 self.placement.set_deferral(step, &self.site.supervisor, sequence, limit);
                 Ok(())
             }
+            // A leave may be waiting for this very state.
+            Steer::DropState { id: child } => self.drop_waiting_state(step, &child),
             _ if self.site.phase == Phase::Leaving => Err(SteerError::Leaving),
             Steer::Migrate { .. } | Steer::Unpin { .. } | Steer::Drain { .. } if self.site.quorum().is_locked() => {
                 Err(SteerError::Locked(self.site.config().id.clone()))
@@ -101,8 +103,11 @@ impl Hub {
             }
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
             Steer::Unreadable { id: child, reason } => {
-                self.placement
-                    .record_unreadable_spec(step, &self.site, &mut self.outbox, &child, reason)
+                let recorded =
+                    self.placement
+                        .record_unreadable_spec(step, &self.site, &mut self.outbox, &child, reason);
+                self.note_unreadable_spec(step, &child);
+                recorded
             }
             Steer::Pause => {
                 self.update_membership(step, |membership, update| membership.set_pause(update, true));

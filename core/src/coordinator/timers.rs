@@ -29,7 +29,7 @@ enum Timer {
     /// A part of a state handover times out: taking a snapshot, transferring it, keeping it for a successor, or waiting
     /// for a taker or after the hub was locked.
     Handover,
-    /// A new node stops waiting for its first states, or a refused child is tried again.
+    /// A successor becomes slow, a refused child is tried again, or a stage of a new node's probation ends.
     Trials,
     /// The deadline of a start, a stop or a change of metadata.
     Request,
@@ -190,11 +190,13 @@ impl Hub {
                     self.apply_handover_step(step, sequence, next);
                 }
             }
+            // `finish` reviews the trials in every step.
+            Timer::Trials => self.mark_slow_successors(step),
             Timer::Request => self.expire_requests(step),
             Timer::Call => {
                 self.with_routes(|calls, routes| calls.review_due_backlogs(step, routes));
                 self.with_routes(|calls, routes| calls.offer_due_casts(step, routes));
-                self.calls.expire(step, step.now, self.site.config().children_per_slice());
+                self.expire_calls(step, step.now, self.site.config().children_per_slice());
             }
             Timer::CallInquiry => self.calls.inquire_about_slow_calls(step, &self.site),
             Timer::GetOrStart => self.expire_get_or_starts(step),
@@ -217,7 +219,7 @@ impl Hub {
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
             // of every step.
-            Timer::Join | Timer::Trials | Timer::Steering | Timer::Broadcast => {}
+            Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }
     }
 

@@ -1,151 +1,118 @@
-//! Turns the trials of states into this node's refusals, and passes on a state with which a successor cannot serve.
-
-use alloc::vec;
+//! Reports the fates of successors to the trials, and turns their verdicts into this node's refusals.
 
 use bytes::Bytes;
 use smol_str::SmolStr;
 
-use crate::config::Distribution;
 use crate::coordinator::Hub;
 use crate::driver::{Belongings, StopReason, Trial};
+use crate::id::ChildId;
 use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
-use crate::trials::{Origin, accepts_loss};
+use crate::trials::{Facts, FailedIn, Origin};
 use crate::wire::version::REFUSALS_SINCE;
 
 impl Hub {
+    /// Handles the failure of an instance that may be a successor. Call this before the instance's row changes: the
+    /// refusal must precede the instance's end in this node's stream, or the home would order the same move again.
+    pub(super) fn successor_failed(
+        &mut self,
+        step: &mut Step<'_>,
+        key: &Key,
+        sequence: u64,
+        at: FailedIn,
+        reason: SmolStr,
+    ) {
+        let reason = truncate_error(reason);
+        self.migrations.keep_orphaned_snapshot(step.now, &self.site, key, sequence);
+        if self.migrations.inherits(sequence) {
+            self.let_state_wait(step, key, sequence, reason.clone());
+        }
+
+        if self.trials.record_failure(step.now, &self.site, sequence, at, reason.clone()) {
+            reached!(SuccessorRefused);
+            // Older members know only the report that lasts until this node restarts.
+            if self.site.protocol() < REFUSALS_SINCE && at == FailedIn::LaterCallback {
+                self.placement
+                    .report_unreadable(step, &self.site, &mut self.outbox, &key.id, reason);
+            }
+            self.review_trials(step);
+        }
+    }
+
+    pub(super) fn note_unreadable_spec(&mut self, step: &Step<'_>, id: &ChildId) {
+        let facts = Facts { now: step.now, site: &self.site, placement: &self.placement };
+        self.trials.record_unreadable(facts, &Key::new(id));
+    }
+
+    pub(super) fn mark_slow_successors(&mut self, step: &Step<'_>) {
+        for _ in 0..self.site.config().children_per_slice() {
+            let Some(key) = self.trials.next_slow_successor(step.now) else { return };
+            // The home would otherwise take the refusal of the kind for a refusal of this child too.
+            self.publish_row_if_unpublished(&key);
+        }
+    }
+
+    pub(super) fn review_trials(&mut self, step: &mut Step<'_>) {
+        let site = &self.site;
+        let facts = Facts { now: step.now, site, placement: &self.placement };
+        let is_ready = || site.presence().readiness(site.config(), site, site.quorum()).is_ok();
+
+        if let Some(refusals) = self.trials.review(facts, is_ready) {
+            self.placement.refuse(&mut self.outbox, &mut self.work, refusals);
+        }
+    }
+
+    /// Handles the report of a driver that does not confirm serving, and so learns of a failure only after the move.
     pub(super) fn state_tried(&mut self, step: &mut Step<'_>, sequence: u64, trial: Trial) {
         let Some(key) = self.site.supervisor.key_of(sequence) else { return };
+        let is_running = self
+            .site
+            .registry
+            .own_row(&key)
+            .is_some_and(|row| row.state == RowState::Running);
+
         match trial {
-            Trial::Pending => {
-                let origin = self.origin_of_state(&key, sequence);
-                self.trials.record_pending(step.now, sequence, origin);
-            }
-            Trial::Passed => self.trials.record_end(&self.site, &key, sequence, true),
-            Trial::Inconclusive => self.trials.record_end(&self.site, &key, sequence, false),
-            Trial::Undecodable { reason } => {
-                if let Some(origin) = self.origin_of_state(&key, sequence) {
-                    self.record_failed_trial(step, &key, &origin, false, reason);
+            Trial::Pending => self.trials.successors_mut().set_awaits_report(sequence, true),
+            Trial::Passed | Trial::Inconclusive => {
+                self.trials.successors_mut().set_awaits_report(sequence, false);
+                if is_running {
+                    self.trials.instance_serves(step.now, &key, sequence);
                 }
             }
+            // `StateTaken` follows, with the same error.
+            Trial::Undecodable { .. } => {}
             Trial::CannotServe { reason, state, belongings } => {
                 let belongings = belongings.map(|it| *it).unwrap_or_default();
-                self.successor_cannot_serve(step, &key, sequence, reason, state, &belongings);
+                let snapshot = is_running.then_some((state, &belongings));
+                self.take_state_back(step, &key, sequence, reason, snapshot);
             }
         }
     }
 
-    /// The other node that hands its state to a standby.
-    fn origin_of_state(&self, key: &Key, sequence: u64) -> Option<Origin> {
-        let node = self.migrations.sender_of(sequence).filter(|node| **node != self.site.me.node)?;
-
-        // A node that had heard of only some members when it joined may rank ahead of the others.
-        let is_older = self.trials.is_trying() || self.site.is_older(node);
-        Some(Origin {
-            node: node.clone(),
-            is_trusted: is_older && !self.placement.has_failed_on_a_peer(&self.site, key),
-            has_failed: self.placement.unreadable_reason_on(&self.site, node, key).is_some(),
-        })
-    }
-
-    /// Refuses a child from now on. `is_here` says that this node has the state, and no longer its origin.
-    fn record_failed_trial(&mut self, step: &mut Step<'_>, key: &Key, origin: &Origin, is_here: bool, reason: SmolStr) {
-        let reason = truncate_error(reason);
-        let holder = if is_here { &self.site.me.node } else { &origin.node };
-        let is_recorded = self
-            .trials
-            .record_failure(step.now, &self.site, key, origin, holder.clone(), reason.clone());
-
-        // Older members know only the report that lasts until this node restarts.
-        let is_announced = is_recorded && self.site.protocol() >= REFUSALS_SINCE;
-        if !is_announced && !self.accepts_loss_of(key) {
-            self.placement
-                .report_unreadable(step, &self.site, &mut self.outbox, &key.id, reason);
-        }
-
-        // At once, so that the refusal precedes the end of the instance in this node's stream.
-        self.review_trials(step);
-    }
-
-    fn accepts_loss_of(&self, key: &Key) -> bool {
-        let start = self.site.registry.winner(key);
-        start.is_some_and(|start| accepts_loss(&self.site, &start.spec.kind))
-    }
-
-    /// Keeps the state of a successor that has handled nothing, as after a cold swap, if another node may take it.
-    /// A state that fails on two nodes in a row is given up, so that its child serves again elsewhere.
-    fn successor_cannot_serve(
+    /// Keeps the state that such a driver returns. A state that fails on its own node is lost: that driver's moves end
+    /// before the callback, so no limit would end the tries.
+    fn take_state_back(
         &mut self,
         step: &mut Step<'_>,
         key: &Key,
         sequence: u64,
         reason: SmolStr,
-        state: Bytes,
-        belongings: &Belongings,
+        snapshot: Option<(Bytes, &Belongings)>,
     ) {
-        let serves = self
-            .site
-            .registry
-            .own_row(key)
-            .is_some_and(|row| row.state == RowState::Running);
-        let is_second_failure = self.trials.origin_of(sequence).is_some_and(|origin| origin.has_failed);
-        let origin = self.trials.origin_of(sequence).filter(|_| !is_second_failure).cloned();
-        let is_wanted =
-            origin.is_some() && !self.accepts_loss_of(key) && self.placement.has_other_taker(&self.site, key);
-
-        let is_kept = serves
-            && is_wanted
-            && self
+        let is_kept = match snapshot {
+            Some((state, belongings)) if self.trials.origin_of(sequence) == Some(Origin::OtherNode) => self
                 .migrations
-                .take_snapshot_back(step.now, &self.site, key, sequence, state, belongings);
-        if let Some(origin) = origin {
-            self.record_failed_trial(step, key, &origin, true, reason.clone());
-        }
+                .take_snapshot_back(step.now, &self.site, key, sequence, state, belongings),
+            _ => false,
+        };
+        self.successor_failed(step, key, sequence, FailedIn::LaterCallback, reason.clone());
 
         if is_kept {
-            reached!(StatePassedOn);
+            self.let_state_wait(step, key, sequence, reason);
             self.stop_instance(step, key, sequence, StopReason::Moved);
         } else {
             self.migrations.report_lost(step, &self.site, key, &reason);
         }
-
-        if is_second_failure && !self.accepts_loss_of(key) {
-            self.placement.report_failing(step, &self.site, &mut self.outbox, key, reason);
-        }
-    }
-
-    /// Whether an instance ends because its state goes on to another node, and not by a failure of its child.
-    pub(super) fn passes_state_on(&self, sequence: u64) -> bool {
-        self.trials.is_pending(sequence) && self.migrations.outlives_copy(sequence)
-    }
-
-    pub(super) fn review_trials(&mut self, step: &mut Step<'_>) {
-        let site = &self.site;
-        if self.trials.is_trying() && self.placement.have_all_others_stepped_back(site) {
-            self.trials.cut_wait_short(step.now);
-        }
-
-        let is_ready = || site.presence().readiness(site.config(), site, site.quorum()).is_ok();
-        let takes = |key: &Key| !self.placement.is_unfit(site, &site.me.node, key);
-        let has_way_back = |key: &Key| self.placement.has_other_taker(site, key);
-        let Some(verdict) = self.trials.review(step.now, site, is_ready, takes, has_way_back) else { return };
-
-        self.placement.refuse(&mut self.outbox, &mut self.work, verdict.refusals);
-        for key in &verdict.diverted {
-            if self.may_pin_here(key) {
-                self.pin_child(step, key, vec![self.site.me.node.clone()]);
-            }
-        }
-    }
-
-    /// Whether this node may make itself a child's owner. The child stays where it runs while this node refuses it.
-    fn may_pin_here(&self, key: &Key) -> bool {
-        let site = &self.site;
-        let subject = site.registry.record(key).and_then(|record| record.placement_subject(key));
-        let is_eligible = subject.is_some_and(|subject| site.view.eligible_owners(&subject).contains(&&site.me.node));
-        is_eligible
-            && site.config().distribution != Distribution::Guided
-            && !(site.owns(key) || site.is_paused() || site.is_stale(key) || site.quorum().is_locked())
     }
 }

@@ -276,6 +276,22 @@ pub enum Effect {
     /// work, and then answer with `Input::Abandoned`. Emitted only under `Accounting::answers_abandon`.
     #[doc(hidden)]
     Abandon { hub: HubId },
+    /// Let a standby or a frozen instance prepare to serve, for example by claiming a row of a database. The instance
+    /// handles neither messages nor timers until [`Effect::Serve`], which follows a success. Cancels a pending snapshot.
+    ///
+    /// Answered by [`ChildEvent::ServingBegun`](crate::driver::ChildEvent::ServingBegun), or by the instance's exit,
+    /// without a deadline. Emitted only under
+    /// [`HubOptions::confirms_serving`](crate::config::HubOptions::confirms_serving).
+    BeginServing {
+        /// Its hub.
+        hub: HubId,
+        /// Its child.
+        id: ChildId,
+        /// The instance's `pid.sequence`.
+        sequence: u64,
+        /// The fencing token with which it will serve.
+        token: Token,
+    },
 }
 
 /// Which queue of a link a message goes to.

@@ -464,16 +464,20 @@ pub enum ChildEvent {
         /// with `false` when the snapshot begins: the effect's `deadline` counts from then.
         is_busy: bool,
     },
-    /// Shows whether this node's release can take the state of a handover. Send the first report before
-    /// [`ChildEvent::StateTaken`]. A driver need not send this event.
+    /// The report of a driver that sets [`HubOptions::reports_trials`](crate::config::HubOptions::reports_trials). Send
+    /// the first report before [`ChildEvent::StateTaken`]. A new driver sends [`ChildEvent::ServingBegun`] instead.
     StateTried {
         /// The result.
         trial: Trial,
     },
+    /// The answer to [`crate::driver::Effect::BeginServing`].
+    ServingBegun {
+        /// After an error the instance must go on handling nothing. The core then stops it, or asks for its state.
+        result: Result<(), SmolStr>,
+    },
 }
 
-/// The result of giving a state to a successor. A node refuses a child on whose state it has failed, and after two
-/// such failures the whole kind.
+/// The result of giving a state to a successor, for [`ChildEvent::StateTried`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Trial {

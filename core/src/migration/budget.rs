@@ -3,7 +3,7 @@
 use crate::config::HubConfig;
 use crate::migration::sources::Tally;
 use crate::migration::wait_queue::WaitQueue;
-use crate::migration::{MAX_TOTAL_STATE_BYTES, MAX_UNSIZED_SNAPSHOTS, Migrations, MoveBudget, Taker};
+use crate::migration::{MAX_KEPT_BYTES, MAX_TOTAL_STATE_BYTES, MAX_UNSIZED_SNAPSHOTS, Migrations, MoveBudget, Taker};
 use crate::protocol::Act;
 use crate::registry::Key;
 use crate::site::Site;
@@ -127,6 +127,8 @@ impl Migrations {
     pub(crate) fn has_room_in(&self, config: &HubConfig, budget: MoveBudget) -> bool {
         let most = config.concurrent_moves as usize;
         match budget {
+            // A copy that serves is safer than one more state that may have to wait.
+            MoveBudget::Snapshot if self.sources.kept_bytes() >= MAX_KEPT_BYTES => false,
             MoveBudget::Snapshot => self.may_take_snapshot(most, config.scaled_limit(MAX_TOTAL_STATE_BYTES), false),
             MoveBudget::Yield => self.may_take_snapshot(most, config.scaled_limit(MAX_TOTAL_STATE_BYTES), true),
             MoveBudget::StandBy => self.may_stand_by(most, false),

@@ -218,7 +218,8 @@ impl Migrations {
             rows.any(|row| *site.registry.node_of(row) == *asker) && site.move_settings(key).hands_over
         };
         let is_rival = |at: &u64| {
-            site.supervisor.is_starting(*at) && site.supervisor.get(*at).is_some_and(|local| is_claimed(&local.key))
+            let has_not_served = site.supervisor.is_starting(*at) || self.is_beginning(*at);
+            has_not_served && site.supervisor.get(*at).is_some_and(|local| is_claimed(&local.key))
         };
         self.proof
             .history
@@ -328,6 +329,7 @@ impl Migrations {
                 let until = step.now + site.move_settings(key).state_ttl;
                 if let Some(source) = self.source_mut(sequence) {
                     source.stage_deadline = Some(until);
+                    source.waits_since = Some(step.now);
                     source.has_successor_started = false;
                     source.is_proven_newest = true;
                 }

@@ -11,8 +11,8 @@ use crate::driver::{Belongings, Effect, StopReason};
 use crate::id::{ChildId, Member};
 use crate::migration::outgoing::has_stale_token;
 use crate::migration::{
-    HandoverAction, InstanceRef, MAX_RECEIVED_STATES, Migrations, Offer, ReceivedState, StateIdentity, Taker, Transfer,
-    TransferStage,
+    Beginning, HandoverAction, InstanceRef, MAX_RECEIVED_STATES, Migrations, Offer, ReceivedState, StateIdentity,
+    Taker, Transfer, TransferStage,
 };
 use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
@@ -262,12 +262,14 @@ impl Migrations {
         sequence: u64,
     ) -> Option<HandoverAction> {
         let deadline = site.move_settings(key).query_timeout;
+        let holds_snapshot = self.confirms_serving && self.is_standby(sequence) && !self.inherits(sequence);
         let taker = self.taker_mut(sequence)?;
         let transfer = taker.transfer.as_mut()?;
         let why = transfer.purpose.clone();
         match transfer.take_complete_state(step.now + deadline) {
             None => None,
             Some(Ok(mut state)) => {
+                transfer.snapshot = holds_snapshot.then(|| state.clone());
                 let mut belongings = Belongings::split_from(&mut state, transfer.state.belongings);
                 belongings.clock_offset = transfer.state.clock_offset;
                 if !belongings.is_empty() {
@@ -320,7 +322,7 @@ impl Migrations {
         let from = transfer.source_instance.clone();
         let attempt = transfer.attempt;
         let checksum = transfer.checksum;
-        let state = core::mem::take(&mut transfer.state);
+        let state = transfer.state.clone();
         let (merged, token) = match transfer.purpose.clone() {
             StateUse::Merge { token } => (true, Some(token)),
             StateUse::Handover => (false, site.token_of(&key, &from)),
@@ -360,7 +362,7 @@ impl Migrations {
             step.queue_reconcile(&key);
         } else if let Err(reason) = result {
             step.report_state_refused(&key, &site.me.node, &reason);
-            return Some(HandoverAction::Abort);
+            return Some(HandoverAction::Fail(reason));
         } else {
             step.queue_reconcile(&key);
         }
@@ -486,17 +488,48 @@ impl Migrations {
         self.taker(sequence).map(|taker| taker.token_view)
     }
 
-    pub(crate) fn standby_serves(&mut self, key: &Key, sequence: u64) {
-        let inherited = self.end_taker(sequence).and_then(|taker| taker.inherited_state);
-        let is_proven_newest = inherited.is_some_and(|left| left.is_proven_newest);
+    /// `None` for an instance that is no standby.
+    pub(crate) fn beginning_of(&self, sequence: u64) -> Option<Beginning> {
+        self.taker(sequence)
+            .filter(|taker| taker.is_standby)
+            .map(|taker| taker.beginning)
+    }
+
+    pub(super) fn is_beginning(&self, sequence: u64) -> bool {
+        matches!(self.beginning_of(sequence), Some(Beginning::Asked | Beginning::Done))
+    }
+
+    /// Records the order to begin serving. The history gets the start now, in the view that has authorized it.
+    pub(crate) fn standby_begins(&mut self, key: &Key, sequence: u64) {
+        let Some(taker) = self.taker_mut(sequence) else { return };
+        taker.beginning = Beginning::Asked;
 
         // Do not add the start to the history if the state was proven to be the newest after a loss of quorum: no
         // absent node has a competing state. Recording all such starts would fill the history after a large outage.
+        let is_proven_newest = taker.inherited_state.as_ref().is_some_and(|left| left.is_proven_newest);
         if !is_proven_newest {
             self.note_serving(key, sequence);
         }
+    }
 
+    pub(crate) fn standby_has_begun(&mut self, sequence: u64) {
+        if let Some(taker) = self.taker_mut(sequence) {
+            taker.beginning = Beginning::Done;
+        }
+    }
+
+    pub(crate) fn standby_serves(&mut self, sequence: u64) {
+        self.end_taker(sequence);
         self.proof.history.standby_served(sequence);
+    }
+
+    /// Whether a copy on another member serves, other than the frozen predecessor of the standby `sequence`.
+    pub(crate) fn has_serving_rival(&self, site: &Site, key: &Key, sequence: u64) -> bool {
+        let serves = |row: &Row| {
+            row.state == RowState::Running
+                && !self.is_successor_of(sequence, &site.with_pid_boot(&site.target(row)), row.token)
+        };
+        site.registry.peer_rows(key).any(serves)
     }
 
     /// Whether another member has a copy or a state that could replace this copy. The frozen predecessor does not

@@ -1,12 +1,9 @@
 //! The state of a copy that has ended: this node keeps it for the next owner, or starts a copy with it again.
 
-use core::time::Duration;
-
-use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
-use crate::driver::{Belongings, StopReason};
+use crate::driver::StopReason;
 use crate::hook::HookEvent;
 use crate::leave::Loss;
 use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
@@ -15,9 +12,6 @@ use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
 use crate::time::Time;
-
-/// How long a state is kept at least after its successor could not serve. The next node may be backing off.
-const TIME_TO_PASS_ON: Duration = Duration::from_secs(5);
 
 impl Migrations {
     pub(crate) fn lost_states(&self) -> u64 {
@@ -28,13 +22,13 @@ impl Migrations {
         self.source(sequence).is_some_and(|source| source.stage == Stage::Frozen)
     }
 
-    /// Whether a migrating copy or a kept state has contents that no successor has taken. `None` for any other
+    /// Whether a migrating copy or a kept state has contents with which no successor serves. `None` for any other
     /// instance.
     pub(crate) fn has_unsent_state(&self, sequence: u64) -> Option<bool> {
         let inherited = || self.taker(sequence)?.inherited_state.as_ref();
         let source = self.source(sequence).or_else(inherited)?;
         let is_empty = source.state().is_some_and(|state| state.is_empty());
-        Some(!source.is_committed() && !is_empty)
+        Some(!source.is_delivered() && !is_empty)
     }
 
     /// Whether this node keeps the snapshot of an instance when the instance ends.
@@ -42,48 +36,17 @@ impl Migrations {
         self.inherits(sequence) || self.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
     }
 
-    /// Handles the exit of a copy. Returns true if it was frozen, and its successor has yet to get the snapshot.
+    /// Handles the exit of a copy. Returns true if it was frozen, and its successor may yet need the snapshot.
     pub(crate) fn frozen_copy_exited(&mut self, sequence: u64) -> bool {
         let source = self
             .source_mut(sequence)
-            .filter(|source| source.stage == Stage::Frozen && !source.is_committed());
+            .filter(|source| source.stage == Stage::Frozen && !source.is_delivered());
         source
             .map(|source| {
                 source.stage = Stage::Ending;
                 source.stage_deadline = None;
             })
             .is_some()
-    }
-
-    /// Makes the snapshot that a successor was handed its own last snapshot, which this node keeps once the instance
-    /// has ended. Returns false if the instance ends already, or takes part in another transfer.
-    pub(crate) fn take_snapshot_back(
-        &mut self,
-        now: Time,
-        site: &Site,
-        key: &Key,
-        sequence: u64,
-        state: Bytes,
-        belongings: &Belongings,
-    ) -> bool {
-        let has_snapshot = self.source(sequence).is_some_and(|source| source.stage != Stage::Freezing);
-        if has_snapshot || self.taker(sequence).is_some() || site.is_ending(sequence) {
-            return false;
-        }
-
-        let mut source = Source::new(key.clone(), self.next_attempt(), now, Duration::ZERO);
-        source.stage = Stage::Ending;
-        source.stage_deadline = None;
-        source.kept_until = now + TIME_TO_PASS_ON;
-        source.identity.belongings = belongings.lengths();
-        self.end_source(sequence);
-        self.add_source(sequence, source);
-
-        self.store_snapshot(site, sequence, belongings.append_to(state));
-        if let Some(source) = self.source_mut(sequence) {
-            source.identity.clock_offset = belongings.clock_offset;
-        }
-        true
     }
 
     /// Whether a standby takes over a state that this node has kept.
@@ -107,12 +70,13 @@ impl Migrations {
             source.stage = Stage::Kept;
             // A state that was already kept once expires at its original deadline, and retains its original token.
             source.stage_deadline.get_or_insert(now + span);
+            source.waits_since.get_or_insert(now);
             source.token = source.token.take().or(token);
         }
     }
 
     /// Drops a state that no copy has taken over, and reports the loss with a `MigrationFailed` event.
-    pub(super) fn lose_state(
+    pub(crate) fn lose_state(
         &mut self,
         step: &mut Step<'_>,
         site: &Site,
@@ -136,8 +100,7 @@ impl Migrations {
         step.emit_hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
-    /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there
-    /// only after the hub has lost its quorum.
+    /// Drops the state of an instance, and stops the instance if it has not ended yet.
     pub(super) fn drop_state(
         &mut self,
         step: &mut Step<'_>,
@@ -150,6 +113,7 @@ impl Migrations {
         if let Some(taker) = self.taker_mut(sequence) {
             taker.inherited_state = None;
         }
+        self.release_snapshot(sequence);
 
         Some(HandoverAction::Discard)
     }

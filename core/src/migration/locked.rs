@@ -13,6 +13,7 @@ use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
+use crate::time::Time;
 
 /// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
 /// because the other members assume that it ends within that time after this node lost its quorum.
@@ -27,7 +28,8 @@ pub(super) fn stop_after_snapshot(step: &mut Step<'_>, config: &HubConfig, sourc
 impl Migrations {
     /// Called when the hub loses its quorum: cancels all transfers, and marks every state on this node as unproven
     /// (possibly no longer the newest).
-    pub(crate) fn suspend_for_quorum_loss(&mut self, site: &Site) {
+    pub(crate) fn suspend_for_quorum_loss(&mut self, now: Time, site: &Site) {
+        self.keep_orphans_through_lock(now, site);
         self.proof.quorum_lost();
         if let Some(last) = self.proof.last_complete_view() {
             self.outage.begin(last);
@@ -81,7 +83,7 @@ impl Migrations {
         }
 
         match self.source_mut(sequence) {
-            Some(source) if source.stage == Stage::Frozen => {
+            Some(source) if matches!(source.stage, Stage::Frozen | Stage::Resuming) && source.state().is_some() => {
                 source.stage = Stage::Ending;
                 source.stage_deadline = None;
                 Some(HandoverAction::Stop(StopReason::Locked))
@@ -102,7 +104,7 @@ impl Migrations {
         sequence: u64,
     ) -> Option<HandoverAction> {
         let deadline = site.move_settings(key).query_timeout.min(site.config().stop_timeout / 2);
-        let is_asked = self.source(sequence).is_some();
+        let is_asked = self.source(sequence).is_some_and(Source::awaits_snapshot);
         if !is_asked {
             let attempt = self.next_attempt();
             self.add_source(sequence, Source::new(key.clone(), attempt, step.now, deadline));
@@ -133,7 +135,7 @@ impl Migrations {
         state: Result<Bytes, SmolStr>,
     ) -> Option<HandoverAction> {
         let state = match state {
-            Ok(state) if self.sources.tally(false).bytes_held + state.len() <= MAX_KEPT_BYTES => state,
+            Ok(state) if self.sources.kept_bytes() + state.len() <= MAX_KEPT_BYTES => state,
             Ok(_) => return self.lose_state(step, site, key, sequence, "the locked hub keeps 1 GiB of states already"),
             Err(reason) => {
                 let reason = alloc::format!("it gave no state when the hub locked: {reason}");

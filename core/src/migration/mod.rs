@@ -8,6 +8,7 @@ mod incoming;
 mod kept;
 mod leaving;
 mod locked;
+mod orphans;
 mod outage;
 mod outgoing;
 mod send;
@@ -17,6 +18,7 @@ mod taker;
 #[cfg(test)]
 mod tests;
 mod wait_queue;
+mod waiting;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -27,7 +29,7 @@ use smol_str::SmolStr;
 
 use crate::driver::StopReason;
 use crate::hashing::stable_hash;
-use crate::id::{Member, NodeId, Token};
+use crate::id::{Member, Token};
 use crate::protocol::HubMessage;
 use crate::registry::Key;
 
@@ -35,11 +37,13 @@ use crate::time::{Time, earlier};
 use freshness::FreshnessProof;
 pub(crate) use incoming::Header;
 pub(crate) use incoming::emit_serve;
+pub(crate) use leaving::TakerWait;
 use outage::Outage;
 pub(crate) use source::{Sending, Source, Stage};
 use sources::Sources;
-pub(crate) use taker::{Offer, Taker, Transfer, TransferStage};
+pub(crate) use taker::{Beginning, Offer, Taker, Transfer, TransferStage};
 use wait_queue::WaitQueue;
+pub use waiting::WaitingState;
 
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -56,7 +60,8 @@ pub(crate) const RECEIVE_WINDOW_BYTES: usize = 1 << 20;
 /// The memory budget for states, in bytes. Beyond it, this node neither takes snapshots nor receives more states.
 const MAX_TOTAL_STATE_BYTES: usize = 4 << 20;
 
-/// The memory limit, in bytes, for the states that a hub keeps while it has no quorum. States beyond it are dropped.
+/// The memory limit, in bytes, for the states that wait, or that a hub keeps while it has no quorum. Beyond it no further
+/// copy moves, and a lock drops further states.
 const MAX_KEPT_BYTES: usize = 1 << 30;
 
 /// How many snapshots are requested at once while their usual size is unknown.
@@ -167,10 +172,12 @@ pub(crate) enum HandoverAction {
     CountBelongings,
     /// Start a copy with the kept state.
     Reclaim,
-    /// Let the standby serve.
+    /// Let the standby begin to serve.
     Serve,
     /// Stop the standby, and delay its replacement.
     Abort,
+    /// Abort the standby, which has failed to accept its state.
+    Fail(SmolStr),
     /// Abort the standby, and then send this answer to an offer.
     Reject(Box<(Member, HubMessage)>),
 }
@@ -205,8 +212,9 @@ pub(crate) struct Migrations {
     included_states: BTreeMap<u64, Vec<u64>>,
     proof: FreshnessProof,
     outage: Outage,
-    /// Until when the copies of this leaving node wait for a member that can take their states.
-    awaits_takers_until: Option<Time>,
+    taker_wait: Option<TakerWait>,
+    /// See [`HubOptions::confirms_serving`](crate::config::HubOptions::confirms_serving).
+    pub(crate) confirms_serving: bool,
     lost_states: u64,
 }
 
@@ -233,7 +241,7 @@ impl Migrations {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let mut next = self.takers.values().map(Taker::deadline).fold(self.sources.deadline(), earlier);
         next = earlier(next, earlier(self.proof.deadline(), self.outage.deadline()));
-        next = earlier(next, self.awaits_takers_until);
+        next = earlier(next, self.taker_wait.map(TakerWait::until));
 
         // Budget slots need an expiry timer only while a child waits for one.
         if self.has_waiting_for(MoveBudget::Leave) {
@@ -319,11 +327,6 @@ impl Migrations {
         } else {
             self.takers.remove(&sequence)
         }
-    }
-
-    /// The node whose state a local copy is being given.
-    pub(crate) fn sender_of(&self, sequence: u64) -> Option<&NodeId> {
-        Some(&self.taker(sequence)?.transfer.as_ref()?.source_instance.0.node)
     }
 
     pub(crate) fn is_standby(&self, sequence: u64) -> bool {

@@ -314,7 +314,9 @@ impl Migrations {
         }
 
         match (source.stage, act) {
-            (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => return Some(HandoverAction::Stop(why)),
+            (Stage::Freezing | Stage::Frozen | Stage::Resuming | Stage::Suspended, Some(Act::End(why))) => {
+                return Some(HandoverAction::Stop(why));
+            }
             (Stage::Freezing, act) => {
                 source.has_lost_conflict = act == Some(Act::Keep { yields: true });
                 source.grant_view = site.view.serial();
@@ -353,7 +355,7 @@ impl Migrations {
             (Stage::Kept, Some(Act::End(_))) => {
                 return self.lose_state(step, site, key, sequence, "another copy goes on with a state of its own");
             }
-            (Stage::Saving | Stage::Ending | Stage::Kept, _) => {}
+            (Stage::Resuming | Stage::Suspended | Stage::Saving | Stage::Ending | Stage::Kept, _) => {}
         }
 
         None
@@ -389,6 +391,8 @@ impl Migrations {
                 return self.keep_for_merge(step, key, sequence);
             }
             ReceiverStatus::Replaced | ReceiverStatus::Served if sending.committed => {
+                // A leave's account counts the state as lost without this proof.
+                self.source_mut(sequence)?.sending.as_mut()?.has_receiver_served = Some(true);
                 step.handed_over.push((sending.to.0.node.clone(), key.id.clone()));
                 return Some(HandoverAction::Stop(StopReason::Moved));
             }
@@ -486,19 +490,10 @@ impl Migrations {
         Some(HandoverAction::Retry(back_off))
     }
 
-    /// Ends the move of a frozen copy, and lets it serve.
-    pub(crate) fn unfreeze(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, sequence: u64) {
-        self.abort_sending(step, site.config(), sequence);
-        emit_serve(step, &site.registry, key);
-        self.end_source(sequence);
-    }
-
     /// Ends the move of an ending copy. Keeps the snapshot only if the copy ends in order to hand that over.
     pub(crate) fn end_freeze(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
-        if self
-            .source(sequence)
-            .is_some_and(|source| matches!(source.stage, Stage::Freezing | Stage::Frozen))
-        {
+        let is_frozen = |stage| matches!(stage, Stage::Freezing | Stage::Frozen | Stage::Resuming | Stage::Suspended);
+        if self.source(sequence).is_some_and(|source| is_frozen(source.stage)) {
             self.abort_sending(step, config, sequence);
             self.end_source(sequence);
         }
@@ -564,6 +559,11 @@ impl Migrations {
                 stop_after_snapshot(step, site.config(), source, sequence);
                 None
             }
+            Stage::Resuming => {
+                self.resume_is_slow(sequence);
+                None
+            }
+            Stage::Suspended => self.retry_suspended(step, site, &key, sequence),
             Stage::Ending => None,
             Stage::Kept => {
                 if let Some(until) = self.extended_deadline(now, site, &key, sequence) {
@@ -577,15 +577,21 @@ impl Migrations {
     }
 
     /// The extended deadline of a kept state that no copy could take yet: its next owner is still busy with other
-    /// children, or the view is waiting for old leases to expire (the fence).
+    /// children, the view is waiting for old leases to expire (the fence), or the state [waits](super::waiting).
     fn extended_deadline(&self, now: Time, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
         if self.is_queued(key) || (site.quorum().is_leased() && !site.view.is_complete()) {
             return Some(now + site.move_settings(key).state_ttl);
         }
 
         let source = self.source(sequence)?;
-        if source.kept_until > now {
-            return Some(source.kept_until);
+        if let Some(limit) = self.wait_limit(site, key, sequence) {
+            // Look again before the limit, since an operator may accept the loss meanwhile.
+            let review_at = now + site.move_settings(key).state_ttl.max(RETRY_BACKOFF);
+            if source.is_committed() {
+                // The successor has the state, so dropping this copy would not start the child any sooner.
+                return Some(review_at);
+            }
+            return (now < limit).then(|| limit.min(review_at));
         }
         if source.has_successor_started {
             return None;

@@ -215,7 +215,7 @@ impl Migrations {
     }
 
     /// Ends the transfer, and sends `Abort` to the receiver unless it was sent `Commit`.
-    pub(super) fn abort_sending(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
+    pub(crate) fn abort_sending(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
         let Some(source) = self.source_mut(sequence) else { return };
         let sending = source.sending.take();
         if let Some(sending) = sending.filter(|sending| !sending.committed) {

@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+use super::waiting::Wait;
 use super::{InstanceRef, RESEND_INTERVAL, StateIdentity};
 use crate::config::limits;
 use crate::driver::Belongings;
@@ -21,6 +22,10 @@ pub(crate) enum Stage {
     Freezing,
     /// The snapshot is taken, and the copy handles no messages. It resumes if its successor fails to serve.
     Frozen,
+    /// The move is aborted, and the copy begins to serve again. The snapshot, if there is one, stays until it has.
+    Resuming,
+    /// The copy has failed both to give a snapshot and to resume. It handles nothing until its next try.
+    Suspended,
     /// The hub has lost its quorum. The copy was asked for its last snapshot, and will be asked to stop next. Once the
     /// deadline has passed and `stage_deadline` is `None`, it has been asked to stop.
     Saving,
@@ -52,8 +57,10 @@ pub(crate) struct Source {
     /// Whether the child's next owner has started a copy. Until it has, a kept state's deadline is extended while that
     /// owner is busy with other children.
     pub(super) has_successor_started: bool,
-    /// A kept state does not expire before this time.
-    pub(super) kept_until: Time,
+    /// Since when no copy has the state, or the copy has failed to resume.
+    pub(super) waits_since: Option<Time>,
+    /// Set once a callback holds the state up.
+    pub(super) wait: Option<Wait>,
     /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
     pub(super) has_lost_conflict: bool,
     /// The serial number of the view in which the child's home ordered this copy to move or to yield.
@@ -84,7 +91,8 @@ impl Source {
             frozen_since: now,
             stage_deadline: Some(now + limit),
             has_successor_started: false,
-            kept_until: now,
+            waits_since: None,
+            wait: None,
             has_lost_conflict: false,
             grant_view: 0,
             sending: None,
@@ -122,7 +130,7 @@ impl Source {
     /// Whether the copy's mailbox still takes messages, which then return with the snapshot. A sender that waited for
     /// the successor instead might be the very callback that the snapshot waits for.
     pub(crate) fn has_open_mailbox(&self) -> bool {
-        self.stage == Stage::Freezing && self.pending.is_some()
+        matches!(self.stage, Stage::Freezing | Stage::Resuming) && self.pending.is_some()
     }
 
     pub(crate) fn state(&self) -> Option<&Bytes> {
@@ -135,6 +143,12 @@ impl Source {
     pub(crate) fn bytes_held(&self) -> usize {
         let is_spare = self.stage == Stage::Frozen && self.is_committed();
         self.state.as_ref().filter(|_| !is_spare).map_or(0, Bytes::len)
+    }
+
+    /// Whether the successor is known to have served, so that this state is no longer needed.
+    pub(super) fn is_delivered(&self) -> bool {
+        let has_served = |sending: &Sending| sending.committed && sending.has_receiver_served == Some(true);
+        self.sending.as_ref().is_some_and(has_served)
     }
 
     /// Whether the successor was sent `Commit`.

@@ -12,14 +12,22 @@ use crate::time::Time;
 pub(super) struct Sources {
     all: BTreeMap<u64, Source>,
     due: BTreeSet<(Time, u64)>,
-    /// The tally of the sources that are freezing or ending.
-    ending: Tally,
-    /// The totals over the sources that are not counted in `ending`, except those that have lost a conflict with a
-    /// remote copy.
-    moving: Tally,
+    tallies: Tallies,
+    /// The sources whose states wait.
+    waiting: BTreeSet<u64>,
     /// The source that was last borrowed mutably. The borrower may change it, so it is left out of the tallies and of
     /// `due` until `reindex` puts it back.
     unindexed: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+struct Tallies {
+    /// The sources that are freezing or ending.
+    ending: Tally,
+    /// The sources whose states wait.
+    waiting: Tally,
+    /// All others, except those that have lost a conflict with a remote copy.
+    moving: Tally,
 }
 
 /// Sums over a set of sources.
@@ -86,7 +94,10 @@ impl Sources {
         let Some(sequence) = self.unindexed.take() else { return };
         let Some(source) = self.all.get(&sequence) else { return };
         self.due.extend(source.deadline().map(|at| (at, sequence)));
-        if let Some(tally) = tally_of(source, &mut self.ending, &mut self.moving) {
+        if source.wait.is_some() {
+            self.waiting.insert(sequence);
+        }
+        if let Some(tally) = self.tallies.of(source) {
             tally.add(source);
         }
     }
@@ -96,7 +107,10 @@ impl Sources {
         if let Some(at) = source.deadline() {
             self.due.remove(&(at, sequence));
         }
-        if let Some(tally) = tally_of(source, &mut self.ending, &mut self.moving) {
+        if source.wait.is_some() {
+            self.waiting.remove(&sequence);
+        }
+        if let Some(tally) = self.tallies.of(source) {
             tally.subtract(source);
         }
     }
@@ -139,33 +153,52 @@ impl Sources {
             .collect()
     }
 
-    /// Returns the totals over all sources, except busy copies, and frozen copies and kept states that have lost a
-    /// conflict with a remote copy. If `ending` is true, counts only the sources that are freezing or ending.
-    pub(super) fn tally(&self, ending: bool) -> Tally {
-        let mut ends = self.ending;
-        let mut moves = self.moving;
+    /// The oldest source whose state waits, and the number of such sources. Call this between steps.
+    pub(super) fn first_waiting(&self) -> Option<(&Source, usize)> {
+        Some((self.all.get(self.waiting.first()?)?, self.waiting.len()))
+    }
+
+    fn current_tallies(&self) -> Tallies {
+        let mut tallies = self.tallies;
         if let Some(source) = self.unindexed.and_then(|sequence| self.get(sequence))
-            && let Some(tally) = tally_of(source, &mut ends, &mut moves)
+            && let Some(tally) = tallies.of(source)
         {
             tally.add(source);
         }
+        tallies
+    }
 
-        let moves = if ending { Tally::default() } else { moves };
+    /// Returns the totals over all sources, except busy copies, waiting states, and frozen copies and kept states that
+    /// have lost a conflict with a remote copy. If `only_ending`, counts only the sources that are freezing or ending.
+    pub(super) fn tally(&self, only_ending: bool) -> Tally {
+        let Tallies { ending, moving, .. } = self.current_tallies();
+        let moving = if only_ending { Tally::default() } else { moving };
         Tally {
-            len: ends.len + moves.len,
-            pending_snapshots: ends.pending_snapshots + moves.pending_snapshots,
-            bytes_held: ends.bytes_held + moves.bytes_held,
+            len: ending.len + moving.len,
+            pending_snapshots: ending.pending_snapshots + moving.pending_snapshots,
+            bytes_held: ending.bytes_held + moving.bytes_held,
         }
+    }
+
+    /// The bytes of the states that move or wait.
+    pub(super) fn kept_bytes(&self) -> usize {
+        let Tallies { ending, waiting, moving } = self.current_tallies();
+        ending.bytes_held + waiting.bytes_held + moving.bytes_held
     }
 }
 
-fn tally_of<'a>(source: &Source, ending: &'a mut Tally, moving: &'a mut Tally) -> Option<&'a mut Tally> {
-    if source.is_busy() {
-        // A few long callbacks would otherwise hold up all other moves, whose children would begin new work meanwhile.
-        None
-    } else if is_ending(source) {
-        Some(ending)
-    } else {
-        (!source.has_lost_conflict).then_some(moving)
+impl Tallies {
+    fn of(&mut self, source: &Source) -> Option<&mut Tally> {
+        if source.is_busy() {
+            // A few long callbacks would otherwise hold up all other moves, whose children would begin new work
+            // meanwhile.
+            None
+        } else if source.wait.is_some() {
+            Some(&mut self.waiting)
+        } else if is_ending(source) {
+            Some(&mut self.ending)
+        } else {
+            (!source.has_lost_conflict).then_some(&mut self.moving)
+        }
     }
 }

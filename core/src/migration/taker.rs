@@ -59,6 +59,8 @@ pub(crate) struct Transfer {
     pub(super) checksum: u64,
     pub(super) state: StateIdentity,
     received: Vec<u8>,
+    /// The whole state, which a standby holds until it serves, in case its sender is lost.
+    pub(super) snapshot: Option<Bytes>,
 }
 
 impl Transfer {
@@ -74,6 +76,7 @@ impl Transfer {
             checksum,
             state: StateIdentity::default(),
             received: Vec::new(),
+            snapshot: None,
         }
     }
 
@@ -125,12 +128,23 @@ impl Transfer {
     }
 }
 
+/// How far a standby that has its state has come in beginning to serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Beginning {
+    NotAsked,
+    /// The standby runs its callback, and may claim resources. It handles nothing.
+    Asked,
+    /// The callback has succeeded.
+    Done,
+}
+
 /// A copy that receives a state: a standby for its predecessor, or a serving copy that merges a superseded copy's
 /// state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Taker {
     pub(super) key: Key,
     pub(super) is_standby: bool,
+    pub(super) beginning: Beginning,
     /// Whether the predecessor had already ended, leaving a kept state, when this copy was started.
     pub(super) inherits_kept_state: bool,
     /// The serial number of the view in which this copy's fencing token was issued.
@@ -149,6 +163,7 @@ impl Taker {
         Self {
             key,
             is_standby: stands_by,
+            beginning: Beginning::NotAsked,
             inherits_kept_state: false,
             token_view: view,
             transfer: None,
@@ -178,7 +193,14 @@ impl Taker {
 
     /// Whether this copy counts against the budget for concurrent moves.
     pub(crate) fn holds_slot(&self) -> bool {
-        self.transfer.is_some() || self.holds_slot_until.is_some()
+        // The callback may wait for another child, whose move needs the place.
+        if self.beginning != Beginning::NotAsked {
+            return false;
+        }
+
+        // A state from this node is there from the start, however long that start hangs.
+        let is_receiving = self.transfer.is_some() && self.inherited_state.is_none();
+        is_receiving || self.holds_slot_until.is_some()
     }
 
     /// The size of the incoming state in bytes, until the copy has accepted or rejected it.

@@ -9,6 +9,8 @@ use super::attempts::{self, LeaveAttempt};
 use crate::coordinator::{Hub, HubInput};
 use crate::driver::{DropCause, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::id::{HubId, Member, RequestId};
+use crate::leave::time_to_wait;
+use crate::migration::TakerWait;
 use crate::protocol::{HubMessage, Message};
 use crate::time::Time;
 
@@ -21,6 +23,11 @@ pub(super) struct Leaving {
     callers: Vec<RequestId>,
     pub(super) deadline: Time,
     pub(super) is_finished: bool,
+}
+
+/// The copies of a forced leave keep as much time for their ends as those of any other leave.
+fn wait_for_retries(now: Time, deadline: Time) -> TakerWait {
+    TakerWait::ForRetries { until: now + time_to_wait(deadline.since(now)) }
 }
 
 impl Node {
@@ -48,9 +55,10 @@ impl Node {
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
 
+        let wait = wait_for_retries(self.now, leaving.deadline);
         for hub in self.hubs.values_mut() {
             hub.keep_losses();
-            hub.end_successor_wait(Time(u64::MAX));
+            hub.await_successors(wait);
         }
         self.begin_leaves(effects);
     }
@@ -77,7 +85,7 @@ impl Node {
 
         if let Some(hub) = self.hubs.get_mut(&hub) {
             hub.keep_losses();
-            hub.end_successor_wait(Time(u64::MAX));
+            hub.await_successors(wait_for_retries(self.now, closing.deadline));
         }
         self.hub_input(&hub, HubInput::Leave, effects);
     }
@@ -108,7 +116,7 @@ impl Node {
 
             for id in guarded {
                 if let Some(hub) = self.hubs.get_mut(&id) {
-                    hub.await_successors(until);
+                    hub.await_successors(TakerWait::ForAnyTaker { until });
                 }
             }
             self.announce_leave_tickets(effects);

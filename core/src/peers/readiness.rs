@@ -42,11 +42,13 @@ pub enum NotReady {
     /// The hub is locked, and this node does not count towards the quorum: its driver has restored the children, but
     /// has sent no [`Input::Disk`](crate::driver::Input::Disk). The node needs a serving quorum, or all other nodes.
     NoDisk,
-    /// The node has joined, and waits up to three seconds for the first states that other nodes hand over to it.
+    /// The node has joined, and waits until the first child of each kind that moves to it serves.
     TryingStates,
-    /// The node's release cannot decode the states of a kind, or cannot begin to serve with them. They would be lost if
-    /// their nodes stopped.
+    /// Children that move to this new node cannot take their states, or cannot begin to serve. Either its release is
+    /// bad, or something that the children need is away.
     UndecodableStates,
+    /// Like [`NotReady::UndecodableStates`], for children whose arguments the node cannot read, or whose start fails.
+    CannotStart,
 }
 
 crate::debug_as_sentence!(NotReady);
@@ -71,6 +73,7 @@ impl NotReady {
             Self::NoDisk => "no_disk",
             Self::TryingStates => "trying_states",
             Self::UndecodableStates => "undecodable_states",
+            Self::CannotStart => "cannot_start",
         }
     }
 
@@ -107,7 +110,8 @@ impl fmt::Display for NotReady {
             Self::OtherStore => "the hub keeps its durable children in another store than this node's",
             Self::BackingOff => "the node has crashed repeatedly, and waits before it takes children again",
             Self::AwaitsDisk => "the node waits for its disk to confirm a write",
-            Self::TryingStates => "the node waits for its first states, to see whether it can decode them",
+            Self::TryingStates => "the node waits until the first children that move to it serve",
+            Self::CannotStart => "the node cannot start the children that move to it",
             Self::UndecodableStates => "the node cannot take the states that other nodes hand over",
             Self::NoDisk => {
                 "the hub is locked, and the node has no disk for its quorum's state, so it waits for all nodes"

@@ -12,6 +12,7 @@ use crate::protocol::{Act, RowState, Stamp, WireGrant};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
 use crate::sync::outbox::Outbox;
+use crate::view::Owners;
 
 /// The placement decision for one child, made by its home.
 #[derive(Debug, Default)]
@@ -235,7 +236,7 @@ impl Placement {
         &self,
         site: &'a Site,
         subject: &Subject<'_>,
-        claims: &[Claim<'_>],
+        claims: &[Claim<'a>],
     ) -> TargetInputs<'a> {
         let owners = site.view.owners(subject);
         let is_new = |node: &NodeId| {
@@ -246,14 +247,38 @@ impl Placement {
         let passed_over = self.skipped_owners(site, subject, &owners, claims);
         let is_barred =
             |node: &&NodeId| (site.view.is_cordoned_for(node, subject) || passed_over.contains(node)) && is_new(node);
-        let cordoned = owners.iter().copied().filter(is_barred).collect();
+        let cordoned: Owners<'a> = owners.iter().copied().filter(is_barred).collect();
+        let stand_ins = self.stand_ins(site, subject, &owners, &cordoned, claims);
         TargetInputs {
             members: site.view.members(),
             owners,
             cordoned,
+            stand_ins,
             copies: site.view.wanted_copy_count(),
             paused: site.is_paused(),
         }
+    }
+
+    /// The substitutes for the `barred` owners, if all of those refuse the child only for now. A pin would outlast that.
+    fn stand_ins<'a>(
+        &self,
+        site: &'a Site,
+        subject: &Subject<'_>,
+        owners: &Owners<'a>,
+        barred: &Owners<'a>,
+        claims: &[Claim<'a>],
+    ) -> Owners<'a> {
+        let Some(spec) = subject.spec.filter(|_| !barred.is_empty()) else { return Owners::new() };
+        let key = Key::new(&spec.id);
+        let is_temporary =
+            |node: &&NodeId| self.refuses_for_now(site, node, &key) && !site.view.is_cordoned_for(node, subject);
+        if !barred.iter().all(is_temporary) {
+            return Owners::new();
+        }
+
+        let mut stand_ins = self.substitutes(site, &key, subject, owners, claims);
+        stand_ins.truncate(barred.len());
+        stand_ins
     }
 
     /// Whether as many copies of a child serve as it has targets.

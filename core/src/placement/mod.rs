@@ -11,6 +11,7 @@
 //! | `grants` | the pending grants of the installed view |
 //! | `pins`, `balance` | overrides of the hash ring, for operators, cordons and the load balancer |
 //! | `unfit`, `refusals` | the members that cannot run a child, or cannot take a kind |
+//! | `prospects` | where a refused child can go |
 //! | `steer`, `moves` | operators' requests |
 //!
 //! The rules (V1 to M4) and the argument for their correctness are in `docs/internals/placement.md`.
@@ -23,6 +24,7 @@ mod home;
 mod moves;
 mod notice;
 mod pins;
+mod prospects;
 mod received_grants;
 mod refusals;
 mod sabotage;
@@ -33,6 +35,7 @@ mod unfit;
 #[cfg(any(test, feature = "buggify"))]
 pub use decide::Grant;
 pub(crate) use home::Decision;
+pub(crate) use prospects::Prospect;
 pub(crate) use sabotage::disobeys;
 pub(crate) use unfit::{Cause, Report};
 

@@ -91,12 +91,16 @@ impl Placement {
         let subject = record.placement_subject(key)?;
         let claims = site.claims(record);
         let wanted = Some(self.target_inputs(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
+        if !wanted.stand_ins.is_empty() {
+            return None;
+        }
+
         let mut others = self.substitutes(site, key, &subject, &wanted.owners, &claims);
         others.truncate(wanted.cordoned.len());
 
-        // Write no pin if the owner is skipped only because it cannot read the spec, or refuses the child: the child
-        // should move to that owner as soon as its release can take the child. A refused state that is kept for a cold
-        // swap returns to its node without a pin too.
+        // Write no pin if the owner is skipped only because it cannot read the spec: the child should move to that
+        // owner as soon as its release can take the child. A state that is kept for a cold swap returns to its node
+        // without a pin too.
         let returns = site.move_settings(key).hands_over;
         let serves = |node: &&NodeId| {
             claims.iter().any(|claim| {

@@ -93,7 +93,8 @@ impl Placement {
         if !mine && key.hash.is_multiple_of(8) && sabotaged!(site.config(), FlipFlop) {
             return Some(Act::Run);
         }
-        if owns == mine {
+        // A node that owns nothing may have to stand in.
+        if owns == mine && (mine || !self.refusals.has_failures()) {
             return None;
         }
 

@@ -1,7 +1,7 @@
-//! The one fact about a bad release: this member cannot take this kind. Placement, moves, leaves and readiness read it.
+//! The kinds that a member lacks, and those whose children have failed to move to it (`trials/`).
 //!
-//! A member announces its kinds, and the verdict of its trials (`trials.rs`). It sends the whole fact with each change,
-//! and at the beginning of each stream. The fact only bars new copies, so a late one costs a try, never a second copy.
+//! A member sends its whole refusals with each change, and at the beginning of each stream. A refusal only bars new
+//! copies, so a late one costs a try, never a second copy.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -10,7 +10,6 @@ use alloc::vec::Vec;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::Placement;
-use crate::config::Distribution;
 use crate::id::{ChildId, Kind, Member, NodeId};
 use crate::protocol::{KnownKinds, Phase, Refusal, Refusals};
 use crate::registry::{Key, Record, Row};
@@ -31,8 +30,8 @@ pub(crate) struct AllRefusals {
     /// Whether `own` has changed since the hub was opened.
     has_changed: bool,
     peers: BTreeMap<NodeId, (Member, Arc<Refusals>)>,
-    /// Whether another member has ever announced a failure on a state.
-    has_seen_failure: bool,
+    /// The other members that have refusals from their trials.
+    troubled_peers: BTreeSet<NodeId>,
 }
 
 impl AllRefusals {
@@ -50,6 +49,40 @@ impl AllRefusals {
         self.of(site, node)
             .is_some_and(|refusals| refusals.lacks(kind) || refusals.of_kind(kind).is_some())
     }
+
+    pub(super) fn may_any_peer_refuse(&self, site: &Site, kind: &Kind) -> bool {
+        self.peers.keys().any(|node| self.may_refuse(site, node, kind))
+    }
+
+    /// Whether `node` may refuse a child that this node can run.
+    pub(super) fn may_refuse_own_children(&self, site: &Site, node: &NodeId) -> bool {
+        let Some(refusals) = self.of(site, node) else { return false };
+        let lacks_own_kind = match &self.own_kinds {
+            Some(KnownKinds(kinds)) => kinds.iter().any(|kind| refusals.lacks(kind)),
+            None => refusals.known.is_some(),
+        };
+        lacks_own_kind || !refusals.failed.is_empty()
+    }
+
+    /// Whether the trials of any member refuse a child. In a healthy hub none do.
+    pub(super) fn has_failures(&self) -> bool {
+        !self.own.failed.is_empty() || !self.troubled_peers.is_empty()
+    }
+
+    pub(super) fn of_kind(&self, site: &Site, node: &NodeId, kind: &Kind) -> Option<&Refusal> {
+        self.of(site, node)?.of_kind(kind)
+    }
+
+    pub(super) fn lacks(&self, site: &Site, node: &NodeId, kind: &Kind) -> bool {
+        self.of(site, node).is_some_and(|refusals| refusals.lacks(kind))
+    }
+
+    /// Whether the driver has named this kind as one of its own.
+    pub(super) fn has_own_kind(&self, kind: &Kind) -> bool {
+        self.own_kinds
+            .as_ref()
+            .is_some_and(|KnownKinds(kinds)| kinds.binary_search(kind).is_ok())
+    }
 }
 
 fn unknown_kind(node: &NodeId, kind: &Kind) -> SmolStr {
@@ -65,12 +98,7 @@ fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
         refused.map(|id| (id, false)).chain(retried.map(|id| (id, true))).collect()
     }
 
-    fn whole_kinds(refusals: &Refusals) -> impl Iterator<Item = (&Kind, bool)> {
-        let whole = refusals.failed.iter().filter(|refusal| refusal.is_whole);
-        whole.map(|refusal| (&refusal.kind, refusal.is_last_resort))
-    }
-
-    if before.known != after.known || !whole_kinds(before).eq(whole_kinds(after)) {
+    if before.known != after.known || !before.whole_kinds().eq(after.whole_kinds()) {
         return work.reconcile_all();
     }
 
@@ -78,15 +106,6 @@ fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
     let after = single_children(after);
     let hashes = before.symmetric_difference(&after).map(|(id, _)| Key::new(id).hash);
     work.add_ranges(hashes.map(|hash| (hash, hash)), Job::Reconcile);
-}
-
-impl Site {
-    /// Whether `node` is a member that has joined the hub before this node.
-    pub(crate) fn is_older(&self, node: &NodeId) -> bool {
-        let own_rank = (self.attributes.seniority, &self.me.node);
-        let seat = self.view.members().get(node);
-        seat.is_some_and(|seat| (seat.attributes.seniority, node) < own_rank)
-    }
 }
 
 impl Placement {
@@ -153,12 +172,17 @@ impl Placement {
             None => queue_differences(work, &Refusals::default(), new),
         }
 
-        self.refusals.has_seen_failure |= !new.failed.is_empty();
+        if new.failed.is_empty() {
+            self.refusals.troubled_peers.remove(from);
+        } else {
+            self.refusals.troubled_peers.insert(from.clone());
+        }
         self.refusals.peers.insert(from.clone(), (peer.member.clone(), new.clone()));
     }
 
     pub(crate) fn forget_refusals(&mut self, node: &NodeId) {
         self.refusals.peers.remove(node);
+        self.refusals.troubled_peers.remove(node);
     }
 
     /// Why `node` takes no copy of the child, if it refuses the child.
@@ -186,142 +210,44 @@ impl Placement {
             return None;
         }
 
-        // A failure on one state says nothing about a start without a state.
-        let has_copy = |row: &&Row| site.registry.is_visible(row.host) && !row.awaits_restart();
-        let mut copies = record.rows().iter().filter(has_copy).peekable();
-        let refuses_child = copies.peek().is_some() && refusal.names(&key.id);
-        let refuses_kind = refusal.is_whole && copies.all(|row| site.registry.node_of(row) != node);
-        (refuses_child || refuses_kind).then_some(&refusal.reason)
+        // A child that the node has already, or restarts, is not moving there.
+        let is_there = |row: &Row| site.registry.is_visible(row.host) && site.registry.node_of(row) == node;
+        let refuses_kind = refusal.is_whole && !record.rows().iter().any(is_there);
+        (refusal.names(&key.id) || refuses_kind).then_some(&refusal.reason)
     }
 
-    fn refusal_of_kind(&self, site: &Site, node: &NodeId, key: &Key) -> Option<&Refusal> {
-        self.refusals.of(site, node)?.of_kind(&site.registry.winner(key)?.spec.kind)
-    }
-
-    pub(crate) fn has_failed_on_a_peer(&self, site: &Site, key: &Key) -> bool {
-        let mut peers = self.refusals.peers.keys();
-        peers.any(|node| {
-            self.refusal_of_kind(site, node, key)
-                .is_some_and(|refusal| refusal.names(&key.id))
-        })
-    }
-
-    /// Whether `node` gets the child despite its refusal, if the child's state would otherwise be lost. Neither two
-    /// corrupt states nor those of a bad release may cost the other states of their kind.
-    pub(super) fn is_last_resort(&self, site: &Site, node: &NodeId, key: &Key, kind: &Kind) -> bool {
-        let refusal = self.refusals.of(site, node).and_then(|refusals| refusals.of_kind(kind));
-        refusal.is_some_and(|refusal| refusal.is_last_resort && !refusal.names(&key.id))
-            && !self.has_unreadable_spec(site, node, key)
-    }
-
-    /// Whether this node steps back for a kind that it refuses as a whole: it is not ready, and starts no such child.
-    /// If all nodes with the kind refuse it, the oldest does not step back, so that one node serves.
-    fn steps_back_for(&self, site: &Site, kind: &Kind) -> bool {
-        self.stand_ins(site, kind).next().is_some()
-    }
-
-    /// The members that serve a kind in place of this node.
-    fn stand_ins<'a>(&'a self, site: &'a Site, kind: &'a Kind) -> impl Iterator<Item = &'a NodeId> {
-        let serves_instead = move |node: &NodeId| {
-            let refusals = self.refusals.of(site, node);
-            let lacks_kind = refusals.is_some_and(|refusals| refusals.lacks(kind));
-            let refuses_any = refusals.is_some_and(|refusals| refusals.whole_kinds().next().is_some());
-            // A new member is not ready before its view is complete.
-            !lacks_kind && (site.is_older(node) || !refuses_any && site.view.is_complete())
-        };
-
-        let ready = site.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
-        ready
-            .map(|(node, _)| node)
-            .filter(move |node| **node != site.me.node && serves_instead(node))
-    }
-
-    /// Whether each other member refuses a whole kind, and so counts on this node to be ready.
-    pub(crate) fn have_all_others_stepped_back(&self, site: &Site) -> bool {
-        let members = site.view.members().iter();
-        let mut others = members
-            .filter(|(node, seat)| **node != site.me.node && seat.phase == Phase::Ready)
-            .peekable();
-        let refuses_kind = |node| self.refusals.of(site, node).is_some_and(|it| it.whole_kinds().next().is_some());
-        others.peek().is_some() && others.all(|(node, _)| refuses_kind(node))
-    }
-
-    /// Whether a refusal keeps this node from being ready.
-    pub(crate) fn steps_back(&self, site: &Site) -> bool {
-        self.refusals.own.whole_kinds().any(|kind| self.steps_back_for(site, kind))
-    }
-
-    /// Why a start on this node must fail: the node refuses the kind, and none of its stand-ins may run the child.
-    /// Otherwise the caller must not get an error, only because the child's home has chosen this node.
-    pub(crate) fn refused_start(&self, site: &Site, key: &Key) -> Option<SmolStr> {
-        if self.refusals.own.failed.is_empty() {
-            return None;
+    /// Whether this node's trials refuse the child, and all members understand that refusal.
+    pub(crate) fn has_announced_failure_on(&self, site: &Site, key: &Key) -> bool {
+        if self.refusals.own.failed.is_empty() || site.protocol() < REFUSALS_SINCE {
+            return false;
         }
 
-        let record = site.registry.record(key)?;
-        let reason = self.failure_on_states(site, &site.me.node, key, record)?;
-        let kind = &record.winner()?.spec.kind;
-        let eligible = site.view.eligible_owners(&record.placement_subject(key)?);
-        let has_stand_in = self.stand_ins(site, kind).any(|node| eligible.contains(&node));
-        let fails = self.steps_back_for(site, kind) && !has_stand_in && !self.is_skipped_owner(site, key);
-        fails.then(|| format_smolstr!("node `{}` takes no child of the kind `{kind}`: {reason}", site.me.node))
+        let record = site.registry.record(key);
+        record.is_some_and(|record| self.failure_on_states(site, &site.me.node, key, record).is_some())
     }
 
-    /// The members that could take a child from this node, each with its reason, if they all refuse the child.
-    pub(crate) fn refusing_takers(&self, site: &Site, key: &Key) -> Option<Vec<(NodeId, SmolStr)>> {
-        let subject = site.registry.record(key)?.placement_subject(key)?;
-        let kind = &subject.spec?.kind;
-        let mut peers = self.refusals.peers.keys();
-        if !peers.any(|node| self.refusals.may_refuse(site, node, kind)) {
-            return None;
-        }
-
-        let with_reason = |node: &NodeId| {
-            let refusals = self.refusals.of(site, node)?;
-            if refusals.lacks(kind) {
-                return Some((node.clone(), unknown_kind(node, kind)));
-            }
-
-            // A retry is likely to fail again, and so is a last resort.
-            let refusal = refusals.of_kind(kind)?;
-            let refuses = refusal.names(&key.id) || refusal.is_whole;
-            refuses.then(|| (node.clone(), refusal.reason.clone()))
-        };
-
-        let takers = site.view.eligible_owners(&subject).into_iter();
-        let refusing: Option<Vec<_>> = takers.filter(|node| **node != site.me.node).map(with_reason).collect();
-        refusing.filter(|refusing| !refusing.is_empty())
+    /// Why the trials of `node` refuse the whole kind, if they do.
+    pub(super) fn closed_reason(&self, site: &Site, node: &NodeId, kind: &Kind) -> Option<&SmolStr> {
+        let refusal = self.refusals.of_kind(site, node, kind)?;
+        refusal.is_whole.then_some(&refusal.reason)
     }
 
-    /// Whether all takers may refuse some child of this node. If not, a leave need not visit the children.
-    pub(crate) fn may_lack_takers(&self, site: &Site) -> bool {
-        let own_kinds = self.refusals.own_kinds.as_ref();
-        let lacks_own_kind = |refusals: &Refusals| match own_kinds {
-            Some(KnownKinds(kinds)) => kinds.iter().any(|kind| refusals.lacks(kind)),
-            None => refusals.known.is_some(),
-        };
-
-        let refuses = |node: &NodeId| {
-            let refusals = self.refusals.of(site, node);
-            refusals.is_some_and(|refusals| !refusals.failed.is_empty() || lacks_own_kind(refusals))
-        };
-
-        let others = || site.view.members().iter().filter(|(node, _)| **node != site.me.node);
-        let is_open = |seat: &ViewMember| seat.has_share() && !seat.attributes.cordoned;
-        let may_go_anywhere =
-            site.config().distribution == Distribution::ConsistentHashing && !site.registry.has_constrained_starts();
-        let has_sure_taker = may_go_anywhere && others().any(|(node, seat)| is_open(seat) && !refuses(node));
-        !has_sure_taker && others().any(|(node, _)| refuses(node))
+    /// Whether some other member is ready for certain, or counts on an even older one. Members do not announce their
+    /// readiness, but only one with refusals can fail its probation, and of those the oldest never does.
+    pub(crate) fn has_ready_peer(&self, site: &Site) -> bool {
+        let own_rank = (site.attributes.seniority, &site.me.node);
+        let is_older = |(node, seat): (&NodeId, &ViewMember)| (seat.attributes.seniority, node) < own_rank;
+        // A new member is not ready before its view is complete.
+        joined_peers(site).any(is_older) || site.view.is_complete() && self.has_untroubled_peer(site)
     }
 
-    /// Whether an order to end the child's last copy may rest on a refusal. The end of a refusal can reach this node
-    /// before the home withdraws that order.
-    pub(crate) fn may_be_refused(&self, site: &Site, key: &Key) -> bool {
-        if !self.refusals.has_seen_failure {
-            return self.refusing_takers(site, key).is_some();
-        }
-
-        let subject = site.registry.record(key).and_then(|record| record.placement_subject(key));
-        subject.is_some_and(|subject| site.view.eligible_owners(&subject).iter().any(|node| **node != site.me.node))
+    pub(crate) fn has_untroubled_peer(&self, site: &Site) -> bool {
+        joined_peers(site).any(|(node, _)| !self.refusals.troubled_peers.contains(node))
     }
+}
+
+/// The other members that have joined, and do not leave.
+fn joined_peers(site: &Site) -> impl Iterator<Item = (&NodeId, &ViewMember)> {
+    let members = site.view.members().iter();
+    members.filter(|(node, seat)| **node != site.me.node && seat.phase == Phase::Ready)
 }

@@ -3,7 +3,7 @@
 //! | where | new copies | copies that run |
 //! |---|---|---|
 //! | a cordoned node | only if a pin names the node | stay |
-//! | a node that cannot run the child | only if no other node can have them | |
+//! | a node that cannot run the child | only if no other node can have them; see `unfit` | |
 //! | a node that drains or has weight 0 | none | move; they stay while the child has no owner |
 //! | a leaving node | none | move or end |
 //! | a paused hub | on the first owners without one, if too few run | stay, except on nodes that drain or leave |
@@ -23,6 +23,8 @@ pub(super) struct TargetInputs<'a> {
     pub(super) owners: Owners<'a>,
     /// The owners that may not start a copy, because they are cordoned or cannot run the child.
     pub(super) cordoned: Owners<'a>,
+    /// The nodes that take the place of those owners that refuse the child only for now.
+    pub(super) stand_ins: Owners<'a>,
     pub(super) copies: usize,
     pub(super) paused: bool,
 }
@@ -34,6 +36,7 @@ pub(super) fn targets<'a>(wanted: &TargetInputs<'a>, claims: &[Claim<'a>]) -> Ow
         .iter()
         .copied()
         .filter(|node| !wanted.cordoned.contains(node))
+        .chain(wanted.stand_ins.iter().copied())
         .collect();
     let unowned = targets.is_empty();
     let barred = !wanted.cordoned.is_empty();

@@ -4,15 +4,17 @@
 //! member that decides a child's placement skips that member, provided that another node can run the child. If no node
 //! can, the member tries to start the child anyway, so that the failure is visible.
 //!
-//! | cause | the member is skipped | it replaces another member | a copy that runs elsewhere |
+//! This table says where a child cannot run. `refusals.rs` has the facts of the last two rows.
+//!
+//! | cause | the member is skipped | it replaces another member | a copy elsewhere |
 //! |---|---|---|---|
-//! | unreadable spec | until it restarts | never | moves there once the member can read the spec |
-//! | failures | until a later pin names it | as a last resort, oldest report first | is pinned where it runs |
+//! | unreadable spec | until it restarts | never | stays; a new copy is pinned |
+//! | failures in a row, or a precondition | until a later pin names it | as a last resort, oldest report first | is pinned |
+//! | unknown kind | until it restarts | never | stays; a new copy is pinned |
+//! | failed moves | until a child that tries again serves | only if the child has no copy and no other place | *stands in* without a pin |
 //!
-//! So a child that fails everywhere visits its nodes in turn, and no report needs a timer or a withdrawal.
-//!
-//! A member's refusal (`refusals.rs`) counts like an unreadable spec for as long as it lasts, but such a member is not
-//! even tried while the child has a copy elsewhere.
+//! So a child that fails everywhere visits its nodes in turn, and no report needs a timer or a withdrawal. And failed
+//! moves leave no trace: once the refusal ends, the child goes to its owner.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -24,7 +26,7 @@ use super::Placement;
 use super::decide::Claim;
 use crate::config::{Distribution, limits};
 use crate::hashing::Subject;
-use crate::id::{ChildId, Member, NodeId};
+use crate::id::{ChildId, Kind, Member, NodeId};
 use crate::protocol::{Assignment, Phase, RowState};
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
@@ -113,6 +115,14 @@ pub(crate) struct Unfit {
 impl Unfit {
     fn is_empty(&self) -> bool {
         self.own_reports.is_empty() && self.peer_reports.is_empty()
+    }
+
+    pub(super) fn has_peer_reports(&self) -> bool {
+        !self.peer_reports.is_empty()
+    }
+
+    pub(super) fn has_peer_report_of(&self, key: &Key) -> bool {
+        self.peer_reports.contains_key(key)
     }
 }
 
@@ -323,15 +333,28 @@ impl Placement {
         self.unfit_reason_on(site, node, key).is_some()
     }
 
-    /// Whether another member would take the child, if this node could not.
-    pub(crate) fn has_other_taker(&self, site: &Site, key: &Key) -> bool {
-        let Some(record) = site.registry.record(key) else { return false };
-        let Some(subject) = record.placement_subject(key) else { return false };
-        let owners = site.view.owners(&subject);
+    /// Whether the release of `node` has the child's kind, and reads its arguments, as far as this node knows.
+    pub(super) fn can_read(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
+        let lacks_kind = site
+            .registry
+            .winner(key)
+            .is_some_and(|start| self.refusals.lacks(site, node, &start.spec.kind));
+        !lacks_kind && !self.has_unreadable_spec(site, node, key)
+    }
 
-        let others = self.substitutes_without(site, key, &subject, &owners, &site.claims(record), Some(&site.me.node));
-        let takes = |node: &&NodeId| **node != site.me.node && !self.is_unfit(site, node, key);
-        owners.iter().chain(&others).any(takes)
+    /// The child's kind and the error, if this node has that kind but cannot read the child's arguments.
+    pub(crate) fn unreadable_arguments<'a>(&'a self, site: &'a Site, key: &Key) -> Option<(&'a Kind, &'a SmolStr)> {
+        let report = self.unfit_report_of(site, &site.me.node, key)?;
+        let kind = &site.registry.winner(key)?.spec.kind;
+        (report.cause == Cause::Unreadable && self.refusals.has_own_kind(kind)).then_some((kind, &report.reason))
+    }
+
+    /// Whether `node` is skipped only for failed moves, which end by themselves.
+    pub(super) fn refuses_for_now(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
+        self.refusals.has_failures()
+            && self.refusal_of(site, node, key).is_some()
+            && self.can_read(site, node, key)
+            && self.failure_report_of(site, node, key).is_none()
     }
 
     /// The report of `node` that the child's current start has failed there.
@@ -368,8 +391,7 @@ impl Placement {
 
             // A failure may be over, so it does not keep a copy on a node that drains.
             unfit.retain(|node| {
-                let is_barred = refuses(node) && !self.is_last_resort(site, node, &key, &spec.kind);
-                is_barred && claims.iter().any(is_elsewhere) || !reads(node) && claims.iter().any(stays)
+                refuses(node) && claims.iter().any(is_elsewhere) || !reads(node) && claims.iter().any(stays)
             });
         }
 
@@ -402,8 +424,7 @@ impl Placement {
 
     /// The nodes to which the child may be assigned in place of a skipped owner: first those that have it already, then
     /// the distribution's next choices, then those on which it has failed. A custom distribution chooses as if only the
-    /// members that can run the child were there, so that its constraints hold. Members that refuse the child's kind
-    /// come only if the child's state has no other place.
+    /// members that can run the child were there, so that its constraints hold.
     pub(super) fn substitutes<'a>(
         &self,
         site: &'a Site,
@@ -412,25 +433,9 @@ impl Placement {
         owners: &Owners<'_>,
         claims: &[Claim<'a>],
     ) -> Owners<'a> {
-        self.substitutes_without(site, key, subject, owners, claims, None)
-    }
-
-    /// The substitutes that the child would have, if the node `unable` could not run it either.
-    fn substitutes_without<'a>(
-        &self,
-        site: &'a Site,
-        key: &Key,
-        subject: &Subject<'_>,
-        owners: &Owners<'_>,
-        claims: &[Claim<'a>],
-        unable: Option<&NodeId>,
-    ) -> Owners<'a> {
         let record = site.registry.record(key);
         let refuses = |node: &NodeId| record.is_some_and(|it| self.refusal_of_record(site, node, key, it).is_some());
-        let is_unfit =
-            |node: &NodeId| Some(node) == unable || self.unfit_report_of(site, node, key).is_some() || refuses(node);
-        let is_last_resort =
-            |node: &NodeId| subject.spec.is_some_and(|it| self.is_last_resort(site, node, key, &it.kind));
+        let is_unfit = |node: &NodeId| self.unfit_report_of(site, node, key).is_some() || refuses(node);
         let members = site.view.members();
         let failing: Owners<'a> = members
             .keys()
@@ -469,17 +474,12 @@ impl Placement {
 
         nodes.retain(|node| !owners.contains(node));
         let reads = |node: &NodeId| !self.has_unreadable_spec(site, node, key) && !refuses(node);
-        let mut holders = claims.iter().filter(|claim| claim.holds_child()).peekable();
-        let needs_last_resort = !nodes.iter().any(|node| reads(node))
-            && !owners.iter().any(|node| reads(node) || is_last_resort(node))
-            && holders.peek().is_some()
-            && !holders.any(|claim| self.may_stay(site, key, claim));
-        if needs_last_resort && is_custom {
-            // The distribution has not seen the members that refuse the kind.
-            let admits = |node: &NodeId| Some(node) != unable && is_last_resort(node);
-            nodes = site.view.custom_owners_among(subject, admits).into_iter().collect();
-        }
-        nodes.retain(|node| if needs_last_resort { is_last_resort(node) } else { reads(node) });
+        let tries = |node: &&NodeId| self.can_read(site, node, key) && !site.view.is_cordoned_for(node, subject);
+        // A start without a state costs nothing if it fails, and the child must start somewhere.
+        let has_no_place = !nodes.iter().any(|node| reads(node))
+            && !claims.iter().any(Claim::holds_child)
+            && !owners.iter().any(tries);
+        nodes.retain(|node| if has_no_place { tries(node) } else { reads(node) });
 
         nodes.sort_by_key(|node| {
             let failed = self.failure_report_of(site, node, key).and_then(Report::failed_round);

@@ -36,8 +36,8 @@ pub struct Refusal {
     pub children: Vec<ChildId>,
     /// Whether the member refuses all other children of the kind too, except those that it has already.
     pub is_whole: bool,
-    /// Whether the untried children may go to the member if their states have no other place: it has taken other states
-    /// of the kind, or has failed only to decode. A try then costs no state.
+    /// Only earlier builds set and read this field. Their homes then send the member untried children whose states have
+    /// no other place.
     pub is_last_resort: bool,
     /// The one child that the member wants to try again.
     pub retried: Option<ChildId>,

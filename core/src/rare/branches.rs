@@ -87,8 +87,12 @@ branches! {
     CommitUnanswered,
     /// A state that was kept for a handover is dropped because no copy took it over in time.
     KeptStateExpires,
-    /// A successor that cannot begin to serve passes its state on to another node.
-    StatePassedOn,
+    /// A successor has failed, so its node refuses the child.
+    SuccessorRefused,
+    /// An instance has failed with a state that is kept on its own node, so the state waits there.
+    StateWaits,
+    /// A successor has begun to serve, and is aborted because another copy serves by now.
+    SuccessorOvertaken,
     /// A copy is offered a state that it has already merged.
     MergeOfferedAgain,
     /// A standby copy needs a new fencing token before it serves, because the view changed while it waited.

@@ -72,10 +72,11 @@ impl Driver {
                 let take = AcceptState { state, belongings: prefix.belongings.take(), why, until: now + deadline };
                 self.children.deliver_state(&hub, sequence, take);
             }
-            Effect::Serve { hub, sequence, token, .. } => {
+            Effect::BeginServing { hub, sequence, token, .. } => self.children.begin_serving(&hub, sequence, token),
+            Effect::Serve { hub, sequence, .. } => {
                 self.journal.record_serving(now, &hub, sequence);
                 self.journal.record_pause_end(now, &self.children, &hub, sequence);
-                self.children.serve(&hub, sequence, token);
+                self.children.serve(&hub, sequence);
             }
             Effect::Start { hub, spec, pid, token, role, standby } => {
                 // The driver must see whether the new instance calls its predecessor.

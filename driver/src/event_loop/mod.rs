@@ -552,7 +552,7 @@ impl Driver {
         let mut options = self.hub_options.clone();
         options.move_after_failures = hub.shared().health.limits();
         options.reports_room = true;
-        options.reports_trials = true;
+        options.confirms_serving = true;
         options.kinds = Some(hub.shared().kinds.names().cloned().collect());
         options.startup_nodes = hub.shared().startup_nodes;
         options.accounting = self.accounting(&hub);

@@ -116,7 +116,11 @@ impl<C: Child> Group<C> {
     fn members<T>(&self) -> (Vec<(Option<NodeId>, ChildId)>, Gathered<T>) {
         let is_current = matches!(
             self.hub.readiness(),
-            Ok(()) | Err(NotReady::NeededForQuorum | NotReady::TryingStates | NotReady::UndecodableStates)
+            Ok(())
+                | Err(NotReady::NeededForQuorum
+                    | NotReady::TryingStates
+                    | NotReady::UndecodableStates
+                    | NotReady::CannotStart)
         );
         let metadata = self.metadata.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();
         let query = ChildQuery { hub: &self.hub, local: self.local, metadata };

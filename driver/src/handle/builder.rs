@@ -275,6 +275,7 @@ impl HubBuilder {
             timing,
             phase,
             readiness,
+            awaits_starts_until: Default::default(),
         }));
 
         if let Some(strategy) = &hub.0.distributor {

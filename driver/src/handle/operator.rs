@@ -74,6 +74,15 @@ impl Operator<'_> {
         self.steer(Steer::Unpin { id: id.clone(), timeout }).await.map(drop)
     }
 
+    /// Drops a child's state that waits on this node because no instance can begin to serve with it. The child then
+    /// starts from its arguments, and the node counts the state as lost. The finding `state_waits` names such a child.
+    ///
+    /// # Errors
+    /// [`NoWaitingState`](process_hub_core::steering::SteerError::NoWaitingState): nothing changed.
+    pub async fn drop_state(self, id: &ChildId) -> Result<(), SteerError> {
+        self.steer(Steer::DropState { id: id.clone() }).await.map(drop)
+    }
+
     /// Cordons this node: the hub places no new children on it, but it keeps the children it has. Repeating the command
     /// has no effect.
     ///

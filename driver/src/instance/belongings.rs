@@ -13,6 +13,7 @@ use process_hub_core::monitor::WatchFrom;
 use process_hub_core::{StopReason, Time};
 use smol_str::SmolStr;
 
+use super::beginning::Duty;
 use super::mailbox::Mailbox;
 use super::timers::moving::{self, CarriedTimer};
 use super::watches::{self, Watches};
@@ -172,6 +173,8 @@ pub(super) fn report_left_behind<C: Child>(ctx: &Context<C>, mailbox: &Mailbox, 
     match ctx.next_serve_cause {
         // A standby has only the belongings of its `start` and of its predecessor.
         Some(ServeCause::Started) => return,
+        // This instance has handled nothing, so the snapshot of its move still has all belongings.
+        None if ctx.duty == Duty::Beginning => return,
         // The belongings of a frozen instance are in its snapshot.
         Some(ServeCause::Resumed) => {}
         None => {

@@ -6,11 +6,11 @@ mod tests;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::driver::{Belongings, ChildEvent, Trial};
+use process_hub_core::driver::{Belongings, ChildEvent};
 use process_hub_core::{StateUse, Time};
 use smol_str::SmolStr;
 
-use crate::child::{Child, ChildError, has_begin_serving};
+use crate::child::{Child, ChildError};
 use crate::context::Context;
 use crate::instance::belongings::Inheritance;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
@@ -119,22 +119,8 @@ pub(super) async fn accept_state<C: Child>(
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, interruption) = match why {
         StateUse::Handover => {
-            if !has_begin_serving::<C>() {
-                mailbox.take_snapshot();
-            }
-
-            let state = State::received(state);
-            let adopted = adopt(child, ctx, state.clone(), belongings.as_deref(), hubs_until);
-            let (result, interruption) = split_result(guarded_until(mailbox, until, adopted).await);
-            let trial = match &result {
-                Ok(Some(())) if mailbox.has_snapshot() => Trial::Pending,
-                Ok(Some(())) => passed_trial(state.bytes(), belongings.as_deref()),
-                Err(error) if state.is_undecodable() => Trial::Undecodable { reason: error.clone() },
-                _ => Trial::Inconclusive,
-            };
-
-            report(ctx, ChildEvent::StateTried { trial });
-            (result, interruption)
+            let adopted = adopt(child, ctx, State::received(state), belongings.as_deref(), hubs_until);
+            split_result(guarded_until(mailbox, until, adopted).await)
         }
         StateUse::Merge { .. } if state.is_empty() => (Ok(None), None),
         StateUse::Merge { .. } => {
@@ -154,18 +140,8 @@ pub(super) async fn accept_state<C: Child>(
     outcome(ctx, interruption)
 }
 
-/// A successor shows nothing about its release if it had nothing of the child's own types to decode.
-pub(super) fn passed_trial(state: &[u8], belongings: Option<&Belongings>) -> Trial {
-    let has_timers = belongings.is_some_and(|it| !it.timers.is_empty());
-    if state.is_empty() && !has_timers {
-        Trial::Inconclusive
-    } else {
-        Trial::Passed
-    }
-}
-
 /// Gives a successor its predecessor's state and belongings. Until `hubs_until`, waits for the hubs that those need.
-pub(super) async fn adopt<C: Child>(
+async fn adopt<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
     state: State,
@@ -174,7 +150,7 @@ pub(super) async fn adopt<C: Child>(
 ) -> Result<(), ChildError> {
     let has_state = !state.bytes().is_empty();
     let mut inheritance = match belongings {
-        Some(belongings) => Some(Box::new(state.note_decoding(Inheritance::decode(belongings, has_state))?)),
+        Some(belongings) => Some(Box::new(Inheritance::decode(belongings, has_state)?)),
         None => None,
     };
     if let Some(inheritance) = &mut inheritance {
@@ -188,7 +164,7 @@ pub(super) async fn adopt<C: Child>(
     }
 
     match inheritance {
-        Some(inheritance) => state.note_decoding(inheritance.apply(ctx)),
+        Some(inheritance) => inheritance.apply(ctx),
         None => Ok(()),
     }
 }

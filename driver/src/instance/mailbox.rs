@@ -7,7 +7,7 @@
 //! |---|---|---|
 //! | the loop, and a link on a direct route | appends encoded messages | `push` |
 //! | a local handle on a direct route | appends typed messages | `push_call`, `push_cast` |
-//! | the loop | commands the task | `serve`, `set_role`, `accept_state`, `freeze`, `stop`, `kill` |
+//! | the loop | commands the task | `begin`, `serve`, `set_role`, `accept_state`, `freeze`, `stop`, `kill` |
 //! | the task | takes its next action: a kill first, then a stop, another command, or a message | `poll_next` |
 //! | the loop | takes back the unhandled messages, after a snapshot or the instance's end | `drain`, `close` |
 //!
@@ -70,8 +70,10 @@ pub(crate) struct Envelope {
 pub(crate) enum NextAction {
     /// Stop, without handling queued messages.
     Stop(StopReason),
-    /// Start or resume handling messages, with this fencing token.
-    Serve(Token),
+    /// Run `begin_serving` with this fencing token, and handle nothing yet.
+    Begin(Token),
+    /// Start or resume handling messages.
+    Serve,
     /// Notify the child of its new role, and use this fencing token from now on.
     Role(Role, Token),
     /// Prepare the child's state for a successor, and handle no more messages.
@@ -111,26 +113,6 @@ pub(crate) struct AcceptState {
     pub(crate) belongings: Option<Box<Belongings>>,
     pub(crate) why: StateUse,
     pub(crate) until: Time,
-}
-
-impl AcceptState {
-    /// `None` for a merge, or if there is nothing to lose.
-    pub(crate) fn snapshot(&self) -> Option<Snapshot> {
-        let is_empty = self.state.is_empty() && self.belongings.is_none();
-        if self.why != StateUse::Handover || is_empty {
-            return None;
-        }
-
-        Some(Snapshot { state: self.state.clone(), belongings: self.belongings.clone(), retries: 0 })
-    }
-}
-
-/// All that a successor was handed, kept until it has begun to serve.
-#[derive(Debug)]
-pub(crate) struct Snapshot {
-    pub(super) state: Bytes,
-    pub(super) belongings: Option<Box<Belongings>>,
-    pub(super) retries: usize,
 }
 
 /// An instance's queue, written by the driver, links and local callers, and read by the instance's task. A tokio channel
@@ -186,12 +168,11 @@ enum WaitsFor {
 /// Commands from the driver that the task has not read yet. A newer command replaces an older one of the same type.
 #[derive(Debug, Default)]
 struct PendingCommands {
-    serve: Option<Token>,
+    begin: Option<Token>,
+    serve: bool,
     role: Option<(Role, Token)>,
     freeze: Option<Freeze>,
     accept_state: Option<AcceptState>,
-    /// Not a command. Here it takes no room in an instance that serves.
-    snapshot: Option<Snapshot>,
 }
 
 /// The outcome of [`Mailbox::push_call`].
@@ -314,55 +295,17 @@ impl Mailbox {
         self.command(|commands| commands.accept_state = Some(take));
     }
 
-    /// Makes the instance handle messages, if it was a standby or was frozen for a handover. Cancels a freeze command
-    /// that the task has not read yet.
-    pub(crate) fn serve(&self, token: Token) {
+    /// Makes a standby or a frozen instance begin to serve. Cancels a freeze command that the task has not read yet.
+    pub(crate) fn begin(&self, token: Token) {
         self.command(|commands| {
             commands.freeze = None;
-            commands.serve = Some(token);
+            commands.begin = Some(token);
         });
     }
 
-    /// Makes a rebuilt successor serve, unless it can hand its snapshot on instead.
-    pub(super) fn serve_again(&self, token: Token) {
-        self.command(|commands| {
-            if commands.freeze.is_none() || commands.accept_state.is_some() {
-                commands.serve.get_or_insert(token);
-            }
-        });
-    }
-
-    pub(super) fn has_snapshot(&self) -> bool {
-        self.state()
-            .commands
-            .as_ref()
-            .is_some_and(|commands| commands.snapshot.is_some())
-    }
-
-    pub(crate) fn keep_snapshot(&self, snapshot: Snapshot) {
-        self.state().commands.get_or_insert_default().snapshot = Some(snapshot);
-    }
-
-    pub(super) fn take_snapshot(&self) -> Option<Snapshot> {
-        self.state().commands.as_mut()?.snapshot.take()
-    }
-
-    /// Whether the instance must stop, and is not asked for its state.
-    pub(super) fn stops_without_state(&self) -> bool {
-        let state = self.state();
-        state.stop.is_some() && !state.must_freeze()
-    }
-
-    /// Ready once the instance must end or freeze. The command stays unread.
-    pub(super) fn poll_interrupted(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let mut state = self.state();
-        if self.is_killed() || state.stop.is_some() || state.must_freeze() {
-            return Poll::Ready(());
-        }
-
-        state.waits_for = WaitsFor::Command;
-        register(&mut state, cx);
-        Poll::Pending
+    /// Lets the instance handle messages, after it has begun.
+    pub(crate) fn serve(&self) {
+        self.command(|commands| commands.serve = true);
     }
 
     fn command(&self, change: impl FnOnce(&mut PendingCommands)) {
@@ -477,8 +420,8 @@ impl Mailbox {
             return Poll::Ready(next);
         }
 
-        // All commands are read, so free their box unless it keeps a snapshot.
-        state.commands.take_if(|commands| commands.snapshot.is_none());
+        // All commands are read, so free their box.
+        state.commands = None;
 
         if serving && let Some(entry) = state.queue.pop_front() {
             self.idle_ticks.store(0, Ordering::Relaxed);
@@ -559,8 +502,11 @@ impl MailboxEntry {
 
 impl PendingCommands {
     fn next(&mut self) -> Option<NextAction> {
-        if let Some(token) = self.serve.take() {
-            return Some(NextAction::Serve(token));
+        if let Some(token) = self.begin.take() {
+            return Some(NextAction::Begin(token));
+        }
+        if std::mem::take(&mut self.serve) {
+            return Some(NextAction::Serve);
         }
         if let Some((role, token)) = self.role.take() {
             return Some(NextAction::Role(role, token));

@@ -14,8 +14,8 @@
 //!
 //! # States
 //!
-//! No enum holds the state. The task's side is its place in [`run`], and `LiveInstance::is_serving`. The loop keeps its
-//! own side in `Instance`, which is ahead of the task for a command, and behind the task for a report.
+//! The task's side of the state is its place in [`run`], and its [`Duty`]. The loop keeps its own side in `Instance`,
+//! which is ahead of the task for a command, and behind the task for a report.
 //!
 //! | state | the task | leaves on | for |
 //! |---|---|---|---|
@@ -23,18 +23,17 @@
 //! | | | a stop | ended |
 //! | starting | runs `start`, and `begin_serving` unless it is a standby | success: `Started` | serving, standby |
 //! | | | an error | ended |
-//! | standby | handles no messages, and awaits its predecessor's state | `Serve` | serving |
+//! | standby | handles no messages, and awaits its predecessor's state | `Begin` | beginning |
+//! | beginning | runs `begin_serving`, reports `ServingBegun`, and handles nothing | `Serve` | serving |
+//! | | | `Freeze` | frozen |
 //! | serving | handles messages, timers and the results of tasks | `Freeze` | frozen |
 //! | | | the child's own wish to end | stopping |
-//! | frozen | awaits deferred replies and tasks, runs `prepare_handover`, and reports `State` | `Serve` | serving |
-//! | rebuilding | starts again from its snapshot, because its first `begin_serving` failed | success | standby |
-//! | | | the last failure, or a stop | ended |
+//! | frozen | awaits deferred replies and tasks, runs `prepare_handover`, and reports `State` | `Begin` | beginning |
 //! | stopping | runs `stop` | the callback's return | ended |
 //! | ended | drops the child, awaits its spawned tasks, and reports `Exited` or `StartFailed` | | |
 //!
-//! `Serve`, `Freeze` and `Stop` are commands ([`NextAction`]). `Stop` leads from standby, serving and frozen to
-//! stopping. A panic or a kill ends the instance without `stop`. The exception is a panic in a successor's first
-//! `begin_serving`, which leads to rebuilding, as an error there does ([`retry`]).
+//! `Begin`, `Serve`, `Freeze` and `Stop` are commands ([`NextAction`]). `Stop` leads from every state after starting to
+//! stopping. A panic or a kill ends the instance without `stop`.
 //!
 //! The loop kills an instance shortly before its stop deadline. A callback that blocks its thread survives the kill, so
 //! at the deadline the loop reports the end itself, unless the hub has chosen [`OnBlocked::Wait`](crate::OnBlocked).
@@ -49,6 +48,7 @@
 //! | its end | removes the instance | `Unhandled`, and then the end |
 
 pub(crate) mod background;
+pub(crate) mod beginning;
 pub(crate) mod belongings;
 pub(crate) mod current;
 pub(crate) mod deferral;
@@ -58,7 +58,6 @@ pub(crate) mod mailbox;
 pub(crate) mod own_casts;
 pub(crate) mod progress;
 pub(crate) mod reply;
-mod retry;
 mod serving;
 pub(crate) mod sources;
 mod spans;
@@ -85,6 +84,7 @@ use crate::codec::{self, CodecError, Encoding};
 use crate::context::Context;
 use crate::direct::message::{Call, Cast};
 use crate::instance::background::Event;
+use crate::instance::beginning::Duty;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
 use crate::instance::reply::Caller;
 use crate::shared::{Hub, Report};
@@ -153,25 +153,22 @@ fn run_after_start<C: Child>(
             yield_now().await;
         }
 
-        while let Some(here) = &mut alive {
-            let reason = {
-                // Catch panics around the whole loop, because user code also runs between callbacks: it decodes messages
-                // and creates timer messages.
-                let mut serving = pin!(here.serve());
-                poll_fn(|cx| match catch_panic(|| serving.as_mut().poll(cx)) {
-                    Ok(polled) => polled.map(Ok),
-                    Err(text) => Poll::Ready(Err(text)),
-                })
-                .await
-            };
+        let reason = {
+            // Catch panics around the whole loop, because user code also runs between callbacks: it decodes messages
+            // and creates timer messages.
+            let mut serving = pin!(here.serve());
+            poll_fn(|cx| match catch_panic(|| serving.as_mut().poll(cx)) {
+                Ok(polled) => polled.map(Ok),
+                Err(text) => Poll::Ready(Err(text)),
+            })
+            .await
+        };
 
-            let reason = reason.unwrap_or_else(|text| {
-                note_panic(&here.ctx);
-                ExitReason::Error(text)
-            });
-            let Some(retry) = retry::end_or_retry(alive.take(), reason) else { return };
-            alive = retry.await;
-        }
+        let reason = reason.unwrap_or_else(|text| {
+            note_panic(&here.ctx);
+            ExitReason::Error(text)
+        });
+        end(alive, reason);
     }
 }
 
@@ -180,8 +177,6 @@ struct LiveInstance<C: Child> {
     child: C,
     ctx: Context<C>,
     mailbox: Arc<Mailbox>,
-    // Whether the instance handles messages and timers: false while it is a standby, or is frozen for a handover.
-    is_serving: bool,
     // Whether the last action was a message. If so, a due timer or a task's result goes next.
     last_was_message: bool,
     // Callbacks since the task last waited or yielded.
@@ -205,6 +200,12 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
 
     let args = catch_panic(|| codec::decode_args::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, mailbox.clone(), spec, sequence, token, role, cause);
+    if standby {
+        ctx.duty = Duty::Standby;
+    } else if cause == StartCause::Moved {
+        ctx.duty = Duty::Beginning;
+    }
+
     let started = match args {
         Ok(Ok(args)) => {
             let start = async {
@@ -224,9 +225,19 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
 
     mailbox.blocking.report(&ctx, Some(Callback::Start));
     let reason = match started {
+        Ok(Ok(child))
+            if ctx.duty == Duty::Beginning
+                && let Some(reason) = ctx.failure() =>
+        {
+            Box::pin(beginning::abort_start(child, &mut ctx, &mailbox)).await;
+            reason
+        }
         Ok(Ok(child)) => {
+            if ctx.duty == Duty::Beginning {
+                ctx.serve();
+            }
             idle::set_timer(&mut ctx, &mailbox);
-            return Some(LiveInstance::new(child, ctx, mailbox, !standby));
+            return Some(LiveInstance::new(child, ctx, mailbox));
         }
         Ok(Err(error)) => error.into_text(),
         Err(Interruption::Panicked(text)) => {
@@ -310,12 +321,11 @@ enum Outcome {
 }
 
 impl<C: Child> LiveInstance<C> {
-    fn new(child: C, ctx: Context<C>, mailbox: Arc<Mailbox>, is_serving: bool) -> Self {
+    fn new(child: C, ctx: Context<C>, mailbox: Arc<Mailbox>) -> Self {
         Self {
             child,
             ctx,
             mailbox,
-            is_serving,
             last_was_message: false,
             callbacks_since_yield: 0,
             should_park: false,
@@ -333,7 +343,9 @@ impl<C: Child> LiveInstance<C> {
                 yield_now().await;
             }
 
-            if self.is_serving && self.ctx.hub().witness().is_some_and(|witness| witness.fails_instance()) {
+            if self.ctx.duty == Duty::Serving
+                && self.ctx.hub().witness().is_some_and(|witness| witness.fails_instance())
+            {
                 self.ctx.fail(ChildError::new("a fault of the simulation"));
             }
 
@@ -374,12 +386,11 @@ impl<C: Child> LiveInstance<C> {
     }
 
     /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping. After that,
-    /// messages alternate with the child's own events (timers and task results). While `is_serving` is false, neither
+    /// messages alternate with the child's own events (timers and task results). Unless the instance serves, neither
     /// messages nor events are handled, except that events still run during the grace of a handover.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
-        let Self {
-            ctx, mailbox, is_serving, last_was_message, callbacks_since_yield, should_park, ..
-        } = self;
+        let Self { ctx, mailbox, last_was_message, callbacks_since_yield, should_park, .. } = self;
+        let is_serving = ctx.duty == Duty::Serving;
 
         if std::mem::take(should_park) {
             *callbacks_since_yield = 0;
@@ -387,7 +398,7 @@ impl<C: Child> LiveInstance<C> {
             return Poll::Pending;
         }
 
-        if *is_serving && *last_was_message && ctx.background.is_some() {
+        if is_serving && *last_was_message && ctx.background.is_some() {
             // Poll as if the instance did not serve, so that only a command goes ahead of the event.
             if let Poll::Ready(command) = mailbox.poll_next(false, cx) {
                 return Poll::Ready(Todo::Inbox(command));
@@ -397,7 +408,7 @@ impl<C: Child> LiveInstance<C> {
             }
         }
 
-        if let Poll::Ready(next) = mailbox.poll_next(*is_serving, cx) {
+        if let Poll::Ready(next) = mailbox.poll_next(is_serving, cx) {
             return Poll::Ready(Todo::Inbox(next));
         }
 
@@ -409,7 +420,7 @@ impl<C: Child> LiveInstance<C> {
             // A deferred reply may depend on any event. Without one, the grace begins no new work.
             let is_in_grace = background.handover.is_some();
             let owes_replies = || background.deferred.as_ref().is_some_and(|deferred| deferred.owes_replies());
-            let polled = if *is_serving || is_in_grace && owes_replies() {
+            let polled = if is_serving || is_in_grace && owes_replies() {
                 ctx.poll_event(cx)
             } else if is_in_grace {
                 background.poll_task_result(cx)
@@ -427,7 +438,7 @@ impl<C: Child> LiveInstance<C> {
 
     /// Returns the future that carries out `todo`.
     fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
-        let Self { child, ctx, mailbox, is_serving, .. } = self;
+        let Self { child, ctx, mailbox, .. } = self;
         match todo {
             Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
             Todo::Background(Event::Run(run)) => {
@@ -454,7 +465,9 @@ impl<C: Child> LiveInstance<C> {
                 })
             }
             Todo::Inbox(NextAction::Freeze(freeze)) => {
-                *is_serving = false;
+                ctx.duty = Duty::Frozen;
+                // A child that has failed to resume gets another try, since only its value has the state.
+                ctx.take_failure();
                 match handover::begin_grace(ctx, freeze) {
                     Some(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
                     None => Box::pin(ready(Outcome::Done)),
@@ -462,15 +475,22 @@ impl<C: Child> LiveInstance<C> {
             }
             Todo::Prepare(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
             Todo::Inbox(NextAction::AcceptState(take)) => Box::pin(handover::accept_state(child, ctx, mailbox, take)),
-            Todo::Inbox(NextAction::Serve(token)) => {
-                *is_serving = true;
+            Todo::Inbox(NextAction::Begin(token)) => {
+                ctx.duty = Duty::Beginning;
                 ctx.set_token(token);
                 if let Some(background) = &mut ctx.background {
                     background.handover = None;
                 }
-                Box::pin(retry::begin_serving(child, ctx, mailbox))
+                Box::pin(beginning::begin_serving(child, ctx, mailbox))
             }
-            Todo::Inbox(NextAction::Stop(why)) => Box::pin(stop(child, ctx, mailbox, StopCause::Told(why))),
+            Todo::Inbox(NextAction::Serve) => {
+                ctx.serve();
+                Box::pin(ready(Outcome::Done))
+            }
+            Todo::Inbox(NextAction::Stop(why)) => {
+                let cause = ctx.take_failure().unwrap_or(StopCause::Told(why));
+                Box::pin(stop(child, ctx, mailbox, cause))
+            }
             Todo::Inbox(NextAction::Killed) => Box::pin(ready(Outcome::Ended(ExitReason::Killed))),
         }
     }

@@ -1,4 +1,4 @@
-//! The work that runs only while an instance serves. The core decides when that is: from a start or `Effect::Serve`
+//! The work that runs only while an instance serves. The core decides when that is: from a start or `Effect::BeginServing`
 //! until `Effect::TakeState` or `Effect::Stop`.
 
 use std::future::ready;

@@ -58,7 +58,7 @@ impl<C: Child> LiveInstance<C> {
         Some(match todo {
             Todo::Inbox(NextAction::Message(_)) | Todo::Background(Event::Message(_)) => Callback::Handle,
             Todo::Background(Event::Run(_) | Event::WatchEnded(_)) => Callback::Run,
-            Todo::Inbox(NextAction::Serve(_)) if has_begin_serving::<C>() => Callback::Run,
+            Todo::Inbox(NextAction::Begin(_)) if has_begin_serving::<C>() => Callback::Run,
             Todo::Inbox(NextAction::Role(..)) => Callback::RoleChanged,
             // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first
             // waits for them, and the callback runs later, as `Todo::Prepare`.

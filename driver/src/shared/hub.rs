@@ -67,6 +67,8 @@ pub(crate) struct HubShared {
     pub(crate) phase: watch::Sender<Option<Phase>>,
     /// Whether this node is ready in the hub.
     pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
+    /// When [`Hub::ready`] stops waiting for the children that move here to start.
+    pub(crate) awaits_starts_until: std::sync::OnceLock<process_hub_core::Time>,
     pub(crate) obstacles: Mutex<ReadinessObstacles>,
     pub(crate) extensions: Vec<Arc<dyn crate::layer::Extension>>,
     /// The kinds of children that an extension starts. These children have no state to lose.

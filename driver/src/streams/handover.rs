@@ -84,21 +84,6 @@ impl<C: Child> Context<C> {
         Ok(codec::encode_state(&packed, Encoding::MessagePack)?)
     }
 
-    /// Makes the events that this instance has inherited its own, for a state that goes on unchanged. Subscribers follow
-    /// this instance already, and would get a gap. They still do if a failed try has published.
-    pub(crate) fn pass_events_on(&mut self, inherited: &[u8]) -> Option<Bytes> {
-        let mut packed: Packed = codec::decode_state(inherited).ok()?;
-        let head = packed.published.as_ref()?.head;
-        let epoch = self.stream_epoch();
-        if with_logs(self.hub(), |logs, _, _| logs.last_number(epoch)) != Some(head.number) {
-            return None;
-        }
-
-        packed.from = self.hub().member().node.clone();
-        packed.published = Some(with_logs(self.hub(), |logs, _, _| logs.hand_over(epoch)));
-        codec::encode_state(&packed, Encoding::MessagePack).ok()
-    }
-
     /// Continues a predecessor's events and their numbers.
     pub(crate) fn inherit_events(&mut self, Published { from, history }: Published) {
         // Subscribers may have seen the numbers of an instance that has served.
@@ -110,14 +95,6 @@ impl<C: Child> Context<C> {
         let epoch = self.stream_epoch();
         let head = history.head;
 
-        // A retry counts on, because subscribers may have seen the events of the failed try.
-        if self.may_retry {
-            if with_logs(self.hub(), |logs, _, _| logs.last_number(epoch)) != Some(head.number) {
-                self.publish_gap();
-            }
-            return;
-        }
-
         if let Some(observer) = &self.hub().0.streams.observer {
             observer.continued(self.id(), head, epoch);
         }
@@ -126,4 +103,7 @@ impl<C: Child> Context<C> {
         let notice = Body::Continued { epoch: head.epoch, by: self.pid() };
         port::send(self.hub(), LOGS_PORT, &Address { node: from, port: LOGS_PORT }, notice);
     }
+
+    /// Runs when the core lets this instance serve, at the end of a move or after an aborted one.
+    pub(crate) fn announce_events(&mut self) {}
 }

@@ -66,6 +66,7 @@ impl DriverlessHub {
             timing: Timing::new(&NodeId::new("n1").unwrap(), &HubId::new("hub").unwrap(), &Default::default()),
             phase: watch::Sender::new(None),
             readiness: watch::Sender::new(Err(process_hub_core::NotReady::Joining)),
+            awaits_starts_until: Default::default(),
         }));
 
         Self { hub, reports: from_children, _commands: from_handles }
@@ -123,7 +124,7 @@ impl DriverlessHub {
     pub(crate) async fn event(&mut self) -> ChildEvent {
         loop {
             match self.reports.recv().await.unwrap().report {
-                Report::Event(ChildEvent::StateTried { .. }) => {}
+                Report::Event(ChildEvent::ServingBegun { result: Ok(()) }) => {}
                 Report::Event(event) => return event,
                 other => panic!("{other:?}"),
             }

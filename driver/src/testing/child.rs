@@ -276,7 +276,8 @@ impl<C: Child> TestChild<C> {
     }
 
     fn serve(&mut self) {
-        self.instance.mailbox.serve(token(self.host.count));
+        self.instance.mailbox.begin(token(self.host.count));
+        self.instance.mailbox.serve();
         self.host.settle();
     }
 }

@@ -82,6 +82,35 @@ impl Probes {
     }
 }
 
+impl<S: Scenario> Observed<'_, S> {
+    /// Lets the user's child serve through `serve`, and checks its state after an aborted move.
+    fn observe_serving<T>(
+        &mut self,
+        pair: &mut Pair<S>,
+        instance: &Instance,
+        serve: impl FnOnce(&mut S::Children, &mut <S::Children as Children>::Child, &Instance) -> T,
+    ) -> T {
+        self.probes.serve(&mut pair.probe, instance);
+        pair.instance = Instance { spec: pair.instance.spec.clone(), ..instance.clone() };
+
+        // `serve` may change an intact state, or put back the parts that `save` has taken out.
+        let changed = pair
+            .frozen
+            .take()
+            .filter(|before| **before != self.shared.scenario.state(&pair.child));
+        let result = serve(self.children, &mut pair.child, &pair.instance);
+
+        let Some(before) = changed else { return result };
+        let after = self.shared.scenario.state(&pair.child);
+        if after != *before {
+            let text =
+                format_args!("has {after:?} after an aborted move, but had {before:?}: `save` must keep the state");
+            self.probes.blame(Rule::StateChanged, instance, text);
+        }
+        result
+    }
+}
+
 #[warn(clippy::missing_trait_methods, reason = "a wrapper must forward each method")]
 impl<S: Scenario> Children for Observed<'_, S> {
     type Child = Pair<S>;
@@ -129,26 +158,15 @@ impl<S: Scenario> Children for Observed<'_, S> {
     }
 
     fn serve(&mut self, pair: &mut Pair<S>, instance: &Instance) {
-        self.probes.serve(&mut pair.probe, instance);
-        pair.instance = Instance { spec: pair.instance.spec.clone(), ..instance.clone() };
-
-        // `serve` may change an intact state, or put back the parts that `save` has taken out.
-        let changed = pair
-            .frozen
-            .take()
-            .filter(|before| **before != self.shared.scenario.state(&pair.child));
-        self.children.serve(&mut pair.child, &pair.instance);
-
-        let Some(before) = changed else { return };
-        let after = self.shared.scenario.state(&pair.child);
-        if after != *before {
-            let text =
-                format_args!("has {after:?} after an aborted move, but had {before:?}: `save` must keep the state");
-            self.probes.blame(Rule::StateChanged, instance, text);
-        }
+        self.observe_serving(pair, instance, |children, child, instance| children.serve(child, instance));
     }
 
-    /// The reply has a byte after its number, which is 1 for an error. To the probe, an error is a reply like any other.
+    fn try_serve(&mut self, pair: &mut Pair<S>, instance: &Instance) -> Result<(), BoxError> {
+        let result =
+            self.observe_serving(pair, instance, |children, child, instance| children.try_serve(child, instance));
+        self.probes.require(instance, "try_serve", result)
+    }
+
     fn handle(&mut self, pair: &mut Pair<S>, message: &[u8]) -> Result<Vec<u8>, BoxError> {
         let (operation, message) = split(message);
         self.probes

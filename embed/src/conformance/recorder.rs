@@ -132,7 +132,9 @@ impl Recorder {
                     .insert(key.clone(), Running { id: spec.id.clone(), pid: pid.clone(), offered: None });
                 self.changing = Some(key);
             }
-            Effect::Serve { hub, sequence, .. } | Effect::SetRole { hub, sequence, .. } => {
+            Effect::BeginServing { hub, sequence, .. }
+            | Effect::Serve { hub, sequence, .. }
+            | Effect::SetRole { hub, sequence, .. } => {
                 self.changing = Some((hub.clone(), *sequence));
             }
             Effect::TakeState { hub, sequence, .. } => {

@@ -339,7 +339,14 @@ fn copies_stay_when_paused_or_unowned() {
         let copies = owners.len().max(1);
         let owners = nodes.named(owners).into();
         let cordoned = nodes.named(cordoned).into();
-        let wanted = TargetInputs { members: &members, owners, cordoned, copies, paused };
+        let wanted = TargetInputs {
+            members: &members,
+            owners,
+            cordoned,
+            stand_ins: Default::default(),
+            copies,
+            paused,
+        };
         assert_eq!(targets(&wanted, &nodes.claims("a:serves")).to_vec(), nodes.named(expected), "{wanted:?}");
 
         if !paused {
@@ -360,6 +367,13 @@ fn available_owners_outrank_draining_nodes() {
     let members: Members = nodes.0.iter().cloned().zip([true, true, false].map(seat)).collect();
     let owners = [&nodes.0[2], &cordoned][..].into();
     let cordoned = [&cordoned][..].into();
-    let wanted = TargetInputs { members: &members, owners, cordoned, copies: 2, paused: true };
+    let wanted = TargetInputs {
+        members: &members,
+        owners,
+        cordoned,
+        stand_ins: Default::default(),
+        copies: 2,
+        paused: true,
+    };
     assert_eq!(targets(&wanted, &nodes.claims("a:serves b:serves")).to_vec(), nodes.named("cb"));
 }

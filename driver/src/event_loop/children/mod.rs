@@ -394,20 +394,24 @@ impl Children {
     /// Hands an instance the state of another copy.
     pub(crate) fn deliver_state(&mut self, hub: &HubId, sequence: u64, take: AcceptState) {
         if let Some(instance) = self.instance(hub, sequence) {
-            if let Some(snapshot) = take.snapshot() {
-                instance.mailbox.keep_snapshot(snapshot);
-            }
             instance.mailbox.accept_state(take);
         }
     }
 
-    /// Lets a standby or frozen instance handle messages.
-    pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64, token: Token) {
+    /// Lets a standby or frozen instance run `begin_serving`.
+    pub(crate) fn begin_serving(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
             instance.frozen_attempt = None;
             instance.token_counter = token.counter;
+            instance.mailbox.begin(token);
+        }
+    }
+
+    /// Lets that instance handle messages.
+    pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64) {
+        if let Some(instance) = self.instance(hub, sequence) {
             instance.is_standby = false;
-            instance.mailbox.serve(token);
+            instance.mailbox.serve();
         }
     }
 

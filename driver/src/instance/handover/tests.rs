@@ -177,7 +177,8 @@ async fn frozen_instances_return_queued_messages_in_order() {
             .for_each(std::task::Waker::wake);
     }
 
-    mailbox.serve(token(9));
+    mailbox.begin(token(9));
+    mailbox.serve();
     assert_eq!(reply(alone.event().await), (2, 15));
     assert_eq!(reply(alone.event().await), (3, 35));
 
@@ -199,7 +200,8 @@ async fn standbys_take_the_state_before_serving() {
 
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(alone.reports.try_recv().is_err(), "neither messages nor timers");
-    mailbox.serve(token(3));
+    mailbox.begin(token(3));
+    mailbox.serve();
     assert_eq!(reply(alone.event().await), (1, 1_070), "the message before the timer that is overdue");
 }
 
@@ -234,7 +236,8 @@ async fn instances_resume_after_a_failed_snapshot() {
         assert_eq!(error, why);
 
         alone.call::<Sum>(&mailbox, 2, &5);
-        mailbox.serve(token(2));
+        mailbox.begin(token(2));
+        mailbox.serve();
         assert_eq!(reply(alone.event().await), (2, 5));
     }
 }

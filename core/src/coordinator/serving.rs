@@ -1,0 +1,195 @@
+//! The end of a move: a successor, or the frozen copy of an aborted move, begins to serve.
+//!
+//! The instance first runs its callback, and handles nothing. Only if the callback succeeds does this node publish the
+//! successor as `Running`, or drop the frozen copy's snapshot. So a failure always leaves a state that is current.
+
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::coordinator::Hub;
+use crate::driver::{Effect, StopReason};
+use crate::id::ChildId;
+use crate::migration::{Beginning, emit_serve};
+use crate::protocol::RowState;
+use crate::registry::Key;
+use crate::steering::SteerError;
+use crate::step::{Step, truncate_error};
+use crate::trials::FailedIn;
+
+impl Hub {
+    /// Takes the next step with a standby that may serve.
+    pub(super) fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        invariant!(!self.site.quorum().is_locked(), "[lock] a standby serves in a locked hub");
+        invariant!(
+            self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
+            "[state-first] a standby serves without its state"
+        );
+
+        match self.migrations.beginning_of(sequence) {
+            // The order is repeated until the standby's row changes.
+            None | Some(Beginning::Asked) => {}
+            Some(Beginning::NotAsked) => self.ask_standby_to_begin(step, key, sequence),
+            Some(Beginning::Done) => self.complete_move(step, key, sequence),
+        }
+    }
+
+    fn ask_standby_to_begin(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        let is_outdated = self.migrations.standby_token_view(sequence) != Some(self.site.view.serial());
+        reached!(TokenRenewedToServe, if is_outdated);
+
+        // If the view has changed since this copy's fencing token was issued, renew the token: another member may have
+        // issued a higher one. The token stays from here on, since the callback may claim a resource with it.
+        let has_token = !is_outdated || self.renew_token(step, key);
+        if !has_token {
+            return;
+        }
+
+        self.migrations.standby_begins(key, sequence);
+        if !self.migrations.confirms_serving {
+            return self.publish_successor(step, key, sequence);
+        }
+
+        if is_outdated {
+            // If the callback fails, the next copy's token must exceed this one.
+            self.publish_row(key);
+        }
+        self.trials.successors_mut().callback_begins(step.now, sequence);
+        self.emit_begin_serving(step, key);
+    }
+
+    fn emit_begin_serving(&self, step: &mut Step<'_>, key: &Key) {
+        let Some(row) = self.site.registry.own_row(key) else { return };
+        step.fx.push(Effect::BeginServing {
+            hub: step.hub.clone(),
+            id: key.id.clone(),
+            sequence: row.sequence,
+            token: self.site.registry.token(row),
+        });
+    }
+
+    /// Handles the answer to [`Effect::BeginServing`].
+    pub(super) fn serving_begun(&mut self, step: &mut Step<'_>, sequence: u64, result: Result<(), SmolStr>) {
+        let Some(key) = &self.site.supervisor.key_of(sequence) else { return };
+        if self.site.is_ending(sequence) {
+            return;
+        }
+
+        let result = result.map_err(truncate_error);
+        if self.migrations.is_resuming(sequence) {
+            return match result {
+                Ok(()) => self.complete_resume(step, key, sequence),
+                Err(reason) => self.resume_failed(step, key, sequence, reason),
+            };
+        }
+        if self.migrations.beginning_of(sequence) != Some(Beginning::Asked) {
+            return;
+        }
+
+        match result {
+            Ok(()) => {
+                self.migrations.standby_has_begun(sequence);
+                self.trials.successors_mut().callback_ends(sequence);
+                // A lock ends its instances in slices, and may not have reached this one.
+                if !self.site.quorum().is_locked() {
+                    self.complete_move(step, key, sequence);
+                }
+            }
+            Err(reason) => {
+                let why = format_smolstr!("its successor could not begin to serve: {reason}");
+                step.failed_handovers.push((key.clone(), self.site.me.node.clone(), why));
+                self.successor_failed(step, key, sequence, FailedIn::LaterCallback, reason);
+                self.abort_standby(step, key, sequence);
+            }
+        }
+    }
+
+    fn complete_move(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        // A partition during the callback may have let the predecessor resume. This copy has handled nothing yet.
+        if self.migrations.has_serving_rival(&self.site, key, sequence) {
+            reached!(SuccessorOvertaken);
+            return self.abort_standby(step, key, sequence);
+        }
+        self.publish_successor(step, key, sequence);
+    }
+
+    fn publish_successor(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        self.migrations.standby_serves(sequence);
+        self.site.registry.edit_own_row(key, |row| row.state = RowState::Running);
+
+        let Some(row) = self.publish_row(key) else { return };
+        emit_serve(step, &self.site.registry, key);
+        self.trials.instance_serves(step.now, key, sequence);
+        self.child_is_up(step, key, &row);
+        step.queue_reconcile(key);
+    }
+
+    /// Aborts the move of a frozen copy, and lets the copy begin to serve again.
+    pub(super) fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        self.migrations.abort_sending(step, self.site.config(), sequence);
+        if self.migrations.confirms_serving {
+            self.migrations.begin_resume(step.now, sequence);
+            self.emit_begin_serving(step, key);
+        } else {
+            self.complete_resume(step, key, sequence);
+        }
+    }
+
+    /// Drops the snapshot. The reconciliation then delivers the copy's backlog.
+    fn complete_resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        // The lock is about to take the snapshot, which must stay current.
+        if self.site.quorum().is_locked() && self.migrations.is_resuming(sequence) {
+            let next = self.migrations.lock_instance(step, &self.site, key, sequence);
+            return self.apply_handover_step(step, sequence, next);
+        }
+
+        emit_serve(step, &self.site.registry, key);
+        self.migrations.end_source(sequence);
+        step.queue_reconcile(key);
+    }
+
+    fn resume_failed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: SmolStr) {
+        self.let_state_wait(step, key, sequence, reason);
+        if self.migrations.keep_snapshot_of_resume(sequence) {
+            self.stop_instance(step, key, sequence, StopReason::Moved);
+        }
+    }
+
+    /// Handles the exit of a copy that was resuming. Returns whether its snapshot is kept, so that the child goes on.
+    pub(super) fn resuming_copy_exited(&mut self, step: &mut Step<'_>, sequence: u64, reason: SmolStr) -> bool {
+        let Some(key) = &self.site.supervisor.key_of(sequence) else { return false };
+        if !self.migrations.keep_snapshot_of_resume(sequence) {
+            return false;
+        }
+
+        self.let_state_wait(step, key, sequence, reason);
+        self.begin_to_stop(step, key, sequence, StopReason::Moved);
+        true
+    }
+
+    /// Lets a state wait on this node after a failure here, and delays the next try.
+    pub(super) fn let_state_wait(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: SmolStr) {
+        reached!(StateWaits);
+        let Some(retry_at) = self.migrations.record_failed_try(step.now, sequence, reason.clone()) else { return };
+        self.site.supervisor.back_off(key, retry_at);
+
+        // The callers' nodes name this cause in their errors.
+        let Some(dot) = self.site.registry.own_row(key).map(|row| row.dot()) else { return };
+        self.outbox.add_failure(&self.site.registry, &key.id, dot, reason.clone());
+        self.site.supervisor.note_failure(key, &self.site.membership.me.node, reason);
+    }
+
+    /// Drops a waiting state on the operator's order. The child then starts from its arguments.
+    pub(super) fn drop_waiting_state(&mut self, step: &mut Step<'_>, id: &ChildId) -> Result<(), SteerError> {
+        let key = Key::new(id);
+        let sequence = self.site.registry.own_row(&key).map(|row| row.sequence);
+        let Some(sequence) = sequence.filter(|sequence| self.migrations.is_waiting(*sequence)) else {
+            return Err(SteerError::NoWaitingState(id.clone()));
+        };
+
+        let next = self
+            .migrations
+            .lose_state(step, &self.site, &key, sequence, "an operator has dropped its state");
+        self.site.supervisor.cancel_backoff(&key);
+        self.apply_handover_step(step, sequence, next);
+        Ok(())
+    }
+}

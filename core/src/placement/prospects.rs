@@ -1,0 +1,144 @@
+//! Where a child can go while members refuse it, as a leave and this node's own trials need to know.
+
+use alloc::vec::Vec;
+
+use smol_str::SmolStr;
+
+use super::Placement;
+use super::targets::targets;
+use crate::config::Distribution;
+use crate::id::NodeId;
+use crate::protocol::RowState;
+use crate::registry::{Key, Row};
+use crate::site::Site;
+use crate::view::ViewMember;
+
+/// What could give a leaving node's child a taker, when its home has found none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Prospect {
+    /// A member could run the child. Such a member has failed on the kind, and keeps trying.
+    Retries,
+    /// The members that could own the child lack its kind, or cannot read its arguments.
+    OtherRelease,
+    NoOwner,
+}
+
+impl Site {
+    /// Whether the child would move to this node, or might as a stand-in, if this node did not refuse it.
+    pub(crate) fn may_come_here(&self, key: &Key) -> bool {
+        let Some(subject) = self.registry.record(key).and_then(|record| record.placement_subject(key)) else {
+            return false;
+        };
+        let may_stay = |row: &Row| {
+            let seat = self.view.members().get(self.registry.node_of(row));
+            matches!(row.state, RowState::Running | RowState::Kept) && seat.is_some_and(ViewMember::can_own)
+        };
+        let has_place = self.registry.peer_rows(key).any(may_stay);
+
+        if self.view.is_owner(&subject) {
+            return !self.view.is_cordoned_for(&self.me.node, &subject) && !(self.is_paused() && has_place);
+        }
+        !has_place
+            && self.config().distribution != Distribution::Guided
+            && self.view.eligible_owners(&subject).contains(&&self.me.node)
+    }
+}
+
+impl Placement {
+    /// Whether an exception from this node's refusal would bring the child here.
+    pub(crate) fn would_come_here(&self, site: &Site, key: &Key) -> bool {
+        let Some(subject) = site.registry.record(key).and_then(|record| record.placement_subject(key)) else {
+            return false;
+        };
+        let gives_way = |node: &&NodeId| **node == site.me.node || self.is_unfit(site, node, key);
+
+        site.may_come_here(key)
+            && self.can_read(site, &site.me.node, key)
+            && site.view.owners(&subject).iter().all(gives_way)
+    }
+
+    /// The node that takes the child in place of an owner that has failed on its kind.
+    pub(crate) fn stand_in(&self, site: &Site, key: &Key) -> Option<NodeId> {
+        let record = site.registry.record(key).filter(|_| self.refusals.has_failures())?;
+        let wanted = self.target_inputs(site, &record.placement_subject(key)?, &site.claims(record));
+        wanted.stand_ins.first().map(|node| (*node).clone())
+    }
+
+    /// The trouble that keeps a child's state from its next instance: all takers refuse the child, or its taker has
+    /// trouble with the whole kind.
+    pub(crate) fn hold_up(&self, site: &Site, key: &Key) -> Option<SmolStr> {
+        let record = site.registry.record(key).filter(|_| self.refusals.has_failures())?;
+        let subject = record.placement_subject(key)?;
+        let claims = site.claims(record);
+        let wanted = self.target_inputs(site, &subject, &claims);
+
+        match targets(&wanted, &claims).first() {
+            Some(target) if **target == site.me.node => None,
+            Some(target) => self.closed_reason(site, target, &subject.spec?.kind).cloned(),
+            None => self.unreadable_reason_on(site, wanted.owners.first()?, key),
+        }
+    }
+
+    /// Reads only the view and lasting facts, since a refusal may reach the home before it reaches this node.
+    pub(crate) fn prospect(&self, site: &Site, key: &Key) -> Prospect {
+        let Some(subject) = site.registry.record(key).and_then(|record| record.placement_subject(key)) else {
+            return Prospect::NoOwner;
+        };
+
+        let mut takers = site.view.owners(&subject);
+        if takers.is_empty() {
+            return Prospect::NoOwner;
+        }
+
+        takers.retain(|node| !site.view.is_cordoned_for(node, &subject));
+        if site.config().distribution != Distribution::Guided {
+            takers.extend(site.view.eligible_owners(&subject));
+        }
+
+        if takers.is_empty() {
+            Prospect::NoOwner
+        } else if takers.iter().any(|node| self.can_read(site, node, key)) {
+            Prospect::Retries
+        } else {
+            Prospect::OtherRelease
+        }
+    }
+
+    /// The members that could take a child from this node, each with its reason, if they all refuse the child.
+    pub(crate) fn refusing_takers(&self, site: &Site, key: &Key) -> Option<Vec<(NodeId, SmolStr)>> {
+        let subject = site.registry.record(key)?.placement_subject(key)?;
+        let kind = &subject.spec?.kind;
+        if !self.refusals.may_any_peer_refuse(site, kind) && !self.unfit.has_peer_report_of(key) {
+            return None;
+        }
+
+        let with_reason = |node: &NodeId| {
+            // A child that tries again is likely to fail again.
+            let refusal = self
+                .refusals
+                .of_kind(site, node, kind)
+                .filter(|it| it.is_whole || it.names(&key.id));
+            let reason = refusal.map(|refusal| refusal.reason.clone());
+            Some((node.clone(), reason.or_else(|| self.unreadable_reason_on(site, node, key))?))
+        };
+
+        let takers = site.view.eligible_owners(&subject).into_iter();
+        let refusing: Option<Vec<_>> = takers.filter(|node| **node != site.me.node).map(with_reason).collect();
+        refusing.filter(|refusing| !refusing.is_empty())
+    }
+
+    /// Whether all takers may refuse some child of this node. If not, a leave need not visit the children.
+    pub(crate) fn may_lack_takers(&self, site: &Site) -> bool {
+        if self.unfit.has_peer_reports() {
+            return true;
+        }
+
+        let refuses = |node: &NodeId| self.refusals.may_refuse_own_children(site, node);
+        let others = || site.view.members().iter().filter(|(node, _)| **node != site.me.node);
+        let is_open = |seat: &ViewMember| seat.has_share() && !seat.attributes.cordoned;
+        let may_go_anywhere =
+            site.config().distribution == Distribution::ConsistentHashing && !site.registry.has_constrained_starts();
+        let has_sure_taker = may_go_anywhere && others().any(|(node, seat)| is_open(seat) && !refuses(node));
+        !has_sure_taker && others().any(|(node, _)| refuses(node))
+    }
+}
