@@ -6,5 +6,6 @@ mod crossings;
 mod defer_move;
 mod handover;
 mod moving_mailboxes;
+mod outages;
 mod survival;
 mod timers_left_behind;

@@ -1,0 +1,130 @@
+//! After a failure, one child at a time tries the node again.
+
+use std::collections::BTreeSet;
+
+use super::Callback::{Accept, Begin, Start};
+use super::Mishap::{Fails, Hangs};
+use super::*;
+
+fn all_swaps() -> [Migration; 4] {
+    [hot(), cold(), Migration::hot_swap(), Migration::cold_swap()]
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_that_stays_bad_disturbs_few_children() {
+    for swap in all_swaps() {
+        let config = HubConfig { migration: swap.clone(), concurrent_moves: 2, ..config() };
+        let mut cluster = Cluster::with(config, &["n1"], 40).await;
+        cluster.inject(fault(Begin, Fails).on("n2"));
+        cluster.join("n2").await;
+
+        sleep(MINUTE).await;
+        let first_minute = cluster.take_diary(Start, "n2");
+        sleep(5 * MINUTE).await;
+        let later = cluster.take_diary(Start, "n2");
+
+        let disturbed: BTreeSet<_> = first_minute.iter().chain(&later).collect();
+        assert!(disturbed.len() <= 5 && first_minute.len() <= 12, "{swap:?}: {first_minute:?}");
+        assert!((9..=11).contains(&later.len()), "{swap:?}: {later:?}");
+        until("all rooms serve", || cluster.running_on("n1") == 40).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_without_handover_start_again_where_they_were() {
+    for swap in [Migration::hot_swap(), Migration::cold_swap(), Migration::Autonomous] {
+        for callback in [Start, Begin] {
+            let mut cluster = Cluster::new(swap.clone(), &["n1", "n2"], 20).await;
+            let before = [cluster.running_on("n1"), cluster.running_on("n2")];
+            cluster.inject(fault(callback, Fails).on("n3"));
+            let bad = cluster.join("n3").await;
+
+            sleep(seconds(10)).await;
+            assert_eq!([cluster.running_on("n1"), cluster.running_on("n2")], before, "{swap:?} {callback:?}");
+            assert_eq!(bad.readiness(), Err(driver::NotReady::CannotStart));
+
+            cluster.heal();
+            cluster.assert_no_trace().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_children_start_elsewhere_and_follow_later() {
+    for swap in all_swaps() {
+        let mut cluster = Cluster::new(swap.clone(), &["n1"], 10).await;
+        cluster.inject(fault(Start, Fails).on("n2"));
+        cluster.join("n2").await;
+        sleep(seconds(20)).await;
+
+        cluster.start::<true>(10..30).await;
+        cluster.rooms = 30;
+        assert_eq!(cluster.running_on("n1"), 30, "{swap:?}");
+        cluster.heal();
+        cluster.assert_no_trace().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_states_hold_up_no_other_child() {
+    for swap in [hot(), cold()] {
+        let config = HubConfig { migration: swap.clone(), concurrent_moves: 1, ..config() };
+        let mut cluster = Cluster::with(config, &["n1"], 30).await;
+        let bad_rooms = (0..10).map(|number| format!("room{number}"));
+        cluster.inject(bad_rooms.fold(fault(Accept, Fails).on("n2"), Fault::of));
+
+        cluster.join("n2").await;
+        sleep(seconds(5)).await;
+        assert_eq!(cluster.leave("n1", seconds(30)).await, 10, "{swap:?}");
+        assert_eq!(cluster.lost_rooms().await, 10);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_bad_state_keeps_the_kind_open() {
+    let config = HubConfig { migration: hot(), concurrent_moves: 1, ..config() };
+    let mut cluster = Cluster::with(config, &["n1"], 20).await;
+    cluster.inject(fault(Start, Mishap::Takes(Duration::from_millis(100))));
+    cluster.join("n2").await;
+    let room = cluster.first(Start, "n2").await;
+    cluster.inject(fault(Accept, Fails).of(&room));
+
+    sleep(MINUTE).await;
+    let moved = cluster.running_on("n2");
+    cluster.start::<true>(20..40).await;
+    assert!(moved > 3 && cluster.running_on("n2") > moved);
+    assert_eq!(cluster.hub("n2").readiness(), Ok(()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_callback_that_hangs_stops_further_moves_and_raises_a_finding() {
+    for swap in [hot(), cold()] {
+        let config = HubConfig { migration: swap.clone(), concurrent_moves: 2, ..config() };
+        let mut cluster = Cluster::with(config, &["n1"], 40).await;
+        cluster.inject(fault(Begin, Hangs).on("n2"));
+        let new = cluster.join("n2").await;
+
+        sleep(5 * MINUTE).await;
+        assert!(cluster.take_diary(Begin, "n2").len() <= 5, "{swap:?}");
+        assert!(cluster.has_finding("n2", "slow_successor") && cluster.has_finding("n1", "state_waits"));
+        assert_eq!(new.readiness(), Err(driver::NotReady::TryingStates));
+
+        cluster.heal();
+        cluster.assert_no_trace().await;
+        assert_eq!(cluster.lost_rooms().await, 0);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_failures_than_a_refusal_can_name_end_with_the_outage() {
+    let config = HubConfig { migration: cold(), concurrent_moves: 400, ..config() };
+    let mut cluster = Cluster::with(config, &["n1"], 700).await;
+    cluster.inject(fault(Begin, Mishap::FailsAfter(seconds(2))).on("n2"));
+    cluster.join("n2").await;
+
+    sleep(seconds(10)).await;
+    assert!(cluster.take_diary(Begin, "n2").len() > 256);
+    cluster.heal();
+    cluster.assert_no_trace().await;
+    assert_eq!(cluster.lost_rooms().await, 0);
+}
