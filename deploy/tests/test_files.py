@@ -137,7 +137,7 @@ class Files(unittest.TestCase):
             self.assertLess(seconds_of("PROCESS_HUB_LEAVE_DELAY", text) + timeout, seconds_of(grace, text))
 
     def test_docker_run_outwaits_the_leave(self) -> None:
-        for file in [DEPLOY / "Dockerfile", DEPLOY.parent / "docs/operate/deploy.md"]:
+        for file in [DEPLOY / "Dockerfile", DEPLOY.parent / "docs/operate/program.md"]:
             [command] = re.findall("docker run .*", file.read_text())
             self.assertLess(
                 DEFAULT_DELAY + seconds_of("--leave-timeout", command), seconds_of("--stop-timeout", command)

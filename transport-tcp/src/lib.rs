@@ -49,7 +49,7 @@
 //! | `leave-on-signal` | `NodeBuilder::run` and `leave_on_signal`, which move the children away on SIGTERM or ctrl-c |
 //! | `signals` | `leave-on-signal` and `admin` |
 //!
-//! The manual is the directory `docs` of the project's source. `docs/operate/running.md` has a whole `main` for production.
+//! The manual is the directory `docs` of the project's source. `docs/operate/running.md` has a whole service.
 
 #![forbid(unsafe_code)]
 

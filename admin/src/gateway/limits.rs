@@ -125,7 +125,7 @@ impl Quota {
         let refusal = if used.by_principal.get(principal).unwrap_or(&0) >= per_principal {
             let message = format!("this principal has reached its limit of {per_principal} {name}");
             // Error `too_many` (429): the token's principal has used up its
-            //   [share of the gateway](../durable/gateway.md#limits)
+            //   [share of the gateway](limits.md#the-gateway)
             ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many", message, "keep fewer open at a time")
         } else if used.total >= *most {
             let message = format!("the gateway has reached its limit of {most} {name}");

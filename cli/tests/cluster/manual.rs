@@ -30,7 +30,7 @@ fn session(page: &str, intro: &str) -> String {
 
 #[test]
 fn the_commands_for_children_work() {
-    let printed = session(include_str!("../../../docs/operate/running.md"), "## Commands");
+    let printed = session(include_str!("../../../docs/operate/program.md"), "## Commands");
     assert!(printed.contains("order-1") && printed.contains(r#"{"value":13}"#), "{printed}");
 }
 

@@ -200,8 +200,8 @@ fn examples_have_no_hidden_lines() {
 
 #[test]
 fn the_guide_lists_every_hook() {
-    let page = read("docs/children/hooks.md");
+    let page = read("docs/reference/events.md");
     for key in HookKind::ALL.iter().map(|kind| kind.key()) {
-        assert!(page.contains(&format!("`{key}`")), "docs/children/hooks.md lacks {key}");
+        assert!(page.contains(&format!("`{key}`")), "docs/reference/events.md lacks {key}");
     }
 }

@@ -1,5 +1,5 @@
-//! Tests that a [`Runtime`] and a [`Transport`] do their duties, and that nodes work on them. `docs/core/runtimes.md` in
-//! the project's source lists the duties.
+//! Tests that a [`Runtime`] and a [`Transport`] do their duties, and that nodes work on them.
+//! `docs/reference/duties.md` in the project's source lists the duties.
 //!
 //! ```no_run
 //! use process_hub::{Runtime, Transport, conformance};

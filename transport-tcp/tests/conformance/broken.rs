@@ -92,7 +92,7 @@ async fn a_violation_names_the_duty_the_rule_and_the_finding() {
 
 #[test]
 fn the_manual_lists_the_duties_that_the_flaws_fail() {
-    let rows = include_str!("../../../docs/core/runtimes.md").lines();
+    let rows = include_str!("../../../docs/reference/duties.md").lines();
     let listed = BTreeSet::from_iter(rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()));
     let failed = FLAWS.iter().flat_map(|(_, duties)| duties.iter().copied());
     assert_eq!(listed, failed.chain(["threads"]).collect());

@@ -149,8 +149,8 @@ fn client(url: &str, name: &str) -> Client {
 fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
     let code = result.unwrap_err().code().to_owned();
     assert!(
-        include_str!("../../../../docs/durable/gateway.md").contains(&format!("`{code}`")),
-        "the guide lacks {code}"
+        include_str!("../../../../docs/reference/errors.md").contains(&format!("`{code}`")),
+        "the manual lacks {code}"
     );
     code
 }

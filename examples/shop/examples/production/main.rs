@@ -1,4 +1,4 @@
-//! A service as it runs in production. `docs/operate/running.md` shows this program, and lists its files and variables.
+//! A service as it runs in production. `examples/shop/README.md` lists its files and variables.
 
 use std::time::Duration;
 

@@ -24,16 +24,6 @@ const ADMIN_TOKEN: &str = "for-operators-for-operators-for-operators";
 const GATEWAY_TOKEN: &str = "for-the-web-tier-for-the-web-tier";
 
 #[test]
-fn the_manual_shows_this_program() {
-    let (_, code) = include_str!("main.rs").split_once("\n\n").unwrap();
-    let (code, _) = code.split_once("\n#[cfg(").unwrap();
-    assert!(
-        include_str!("../../../../docs/operate/running.md").contains(code),
-        "docs/operate/running.md differs from main.rs"
-    );
-}
-
-#[test]
 fn the_service_leaves_and_returns_with_its_state() {
     if std::env::var_os(IS_SERVICE).is_some() {
         super::main().unwrap()
