@@ -131,8 +131,8 @@ pub trait Child: Sized + Send + 'static {
     /// [`Child::accept_handover`]. Called again when the instance resumes after an aborted move. Open connections here,
     /// with [`Context::attach_stream`] or [`Context::attach_task`]. A passive replica gets this call too.
     ///
-    /// If a successor's first call panics or calls [`Context::fail`], the successor is built again from the state that
-    /// it was handed, up to three times.
+    /// A move is over only when the successor's call has returned. If that call panics or calls [`Context::fail`], the
+    /// move is aborted, and the child goes on where it was, with its state. The call has no timeout.
     fn begin_serving(&mut self, cause: ServeCause, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (cause, ctx);
         DefaultBeginServing

@@ -218,7 +218,9 @@ pub enum Migration {
     ColdSwap {
         /// Whether the old copy's state goes to the new one. Default false.
         handover: bool,
-        /// How long the state of an ended copy is kept for a new owner to take it. Default 30 s.
+        /// How long the state of an ended copy is kept for a new owner to take it. Default 30 s. A node that
+        /// [confirms serving](crate::config::HubOptions::confirms_serving), as typed and embedded nodes do, keeps the
+        /// state for at least ten minutes, unless an operator has accepted its loss.
         state_ttl: Duration,
         /// How long a copy may take to provide its state. After that the copy stays on its node, and the move is
         /// retried. Default 5 s.

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use crate::support::notes::Notes;
 use crate::support::{Network, config, node, until};
 
-const PAGE: &str = include_str!("../../../docs/children/survival.md");
+const PAGE: &str = include_str!("../../../docs/children/handover.md");
 
 /// Ends within each grace, but after the event has begun.
 const SHORT: Duration = Duration::from_millis(500);

@@ -335,7 +335,7 @@ fn describe() {
         ("process_hub_child_failures_total", "Instances that ended by an error or a panic"),
         ("process_hub_restarts_total", "Instances that came up after the one before them had ended by itself"),
         ("process_hub_locks_total", "Times that the hub has lost its quorum on this node"),
-        // Manual: See [locked hubs](../children/handover.md#while-a-hub-is-locked)
+        // Manual: See [locked hubs](rare-children.md#while-a-hub-is-locked)
         ("process_hub_lost_states_total", "States of children with handover that this node has had to drop"),
         // Manual: Counted when the instances meet; replicas do not count
         (
