@@ -268,7 +268,8 @@ async fn run(event: Event, is_hot: bool, defers: bool) -> Seen {
 
 /// The name and the cells of each row of the page's first table.
 fn table() -> Vec<(&'static str, Vec<&'static str>)> {
-    let lines = PAGE.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
+    let (_, section) = PAGE.split_once("## What survives what").unwrap();
+    let lines = section.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
     let row = |line: &'static str| {
         let mut cells = line.trim_matches('|').split('|').map(str::trim);
         let name = cells.next().unwrap().trim_start_matches('[').split(']').next().unwrap();
