@@ -194,7 +194,7 @@ pub enum SteerError {
     #[error("{0} requests are open on this node already: wait for some to be answered")]
     Overloaded(usize),
     /// The program on the target node lacks the child's kind, or uses different types for its arguments. Nothing
-    /// changed.
+    /// changed. Or the child has failed to move there: a move that has begun goes on, and that node tries again.
     #[error("node `{node}` cannot run child `{id}` ({reason}): name another node, or give that one a release that can")]
     Unreadable {
         /// The child.

@@ -165,6 +165,8 @@ impl Hub {
         if let Some((to, reason)) = self.site.supervisor.failed_handover(key)
             && missing.contains(&to)
         {
+            // The node's refusal has the same cause.
+            obstacles.retain(|it| !matches!(it, Obstacle::Failed { node, reason: its } if node == to && reason.ends_with(its.as_str())));
             obstacles.push(Obstacle::HandoverFailed { node: to.clone(), reason: reason.clone() });
         }
 

@@ -54,7 +54,18 @@ impl Placement {
 
         site.may_come_here(key)
             && self.can_read(site, &site.me.node, key)
+            && !self.moves_to_stand_in(site, key)
             && site.view.owners(&subject).iter().all(gives_way)
+    }
+
+    /// Whether the child is on its way to a node that stands in, and has not failed there. A try on this node would take
+    /// the child away, and a slow start would then never end.
+    pub(crate) fn moves_to_stand_in(&self, site: &Site, key: &Key) -> bool {
+        let Some(stand_in) = self.stand_in(site, key).filter(|node| *node != site.me.node) else { return false };
+        let serves_there = |row: &Row| row.state == RowState::Running && *site.registry.node_of(row) == stand_in;
+        let has_failed_there = site.supervisor.last_failure(key).is_some_and(|(node, _)| *node == stand_in);
+
+        !site.registry.peer_rows(key).any(serves_there) && !has_failed_there
     }
 
     /// The node that takes the child in place of an owner that has failed on its kind.
@@ -118,8 +129,11 @@ impl Placement {
                 .refusals
                 .of_kind(site, node, kind)
                 .filter(|it| it.is_whole || it.names(&key.id));
-            let reason = refusal.map(|refusal| refusal.reason.clone());
-            Some((node.clone(), reason.or_else(|| self.unreadable_reason_on(site, node, key))?))
+            let reason = refusal
+                .map(|refusal| refusal.reason.clone())
+                .or_else(|| self.refusal_of(site, node, key))
+                .or_else(|| self.unreadable_reason_on(site, node, key))?;
+            Some((node.clone(), reason))
         };
 
         let takers = site.view.eligible_owners(&subject).into_iter();

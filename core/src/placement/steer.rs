@@ -213,13 +213,15 @@ impl Placement {
         let outcome = moving.outcome(step.now, site);
         let key = moving.key.clone();
         let to = moving.to.clone();
+        let is_late = matches!(outcome, Some(Err(SteerError::Timeout(_))));
         let refusal = || {
-            let node = to?;
+            // A node on which the move has failed tries again, so its refusal only explains a timeout.
+            let node = to.filter(|node| is_late || outcome.is_none() && !self.refuses_for_now(site, node, &key))?;
             let reason = self.refusal_of(site, &node, &key)?;
             Some(Err(SteerError::Unreadable { id: key.id.clone(), node, reason }))
         };
 
-        let Some(end) = outcome.or_else(refusal) else { return };
+        let Some(end) = refusal().or(outcome) else { return };
         if let Some(moving) = self.moves.pending.remove(dot) {
             step.answer_operator(moving.caller, end);
         }

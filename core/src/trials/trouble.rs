@@ -261,14 +261,14 @@ impl Trouble {
             self.changed = self.failures.keys().cloned().collect();
             self.retry_by(facts.now + MIN_PAUSE);
         }
+
+        self.forget_failures(facts);
+        self.advance_retry(facts, kind);
         if is_any_member_leaving(facts.site)
             && let Retry::Paused { until } = &mut self.retry
         {
             *until = (facts.now + MAX_PAUSE_IN_A_LEAVE).min(*until);
         }
-
-        self.forget_failures(facts);
-        self.advance_retry(facts, kind);
     }
 
     /// Reviews a slice of the changed failures, and forgets those whose children will not come here anyway.
@@ -296,7 +296,9 @@ impl Trouble {
                 *review_at = now + RETRY_TIMEOUT;
                 return;
             }
-            Retry::Paused { .. } | Retry::Open { .. } | Retry::Searching => {}
+            // The next try must see where the children go without this one.
+            Retry::Open { .. } => return self.retry = Retry::Paused { until: now },
+            Retry::Paused { .. } | Retry::Searching => {}
         }
 
         let search = if self.wants_untried_child(site) {
@@ -307,7 +309,7 @@ impl Trouble {
         let next = match search {
             Search::Unfinished => return self.retry = Retry::Searching,
             Search::Found(key) => Some(key),
-            Search::Exhausted => self.next_failed_child(),
+            Search::Exhausted => self.next_failed_child(facts),
         };
 
         self.retry = match next {
@@ -358,10 +360,11 @@ impl Trouble {
         Search::Exhausted
     }
 
-    fn next_failed_child(&self) -> Option<Key> {
+    fn next_failed_child(&self, Facts { site, placement, .. }: Facts<'_>) -> Option<Key> {
         let last = self.last_tried.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let later = self.failures.range::<Key, _>((last, Bound::Unbounded));
-        later.chain(&self.failures).map(|(key, _)| key.clone()).next()
+        let mut children = later.chain(&self.failures).map(|(key, _)| key);
+        children.find(|key| !placement.moves_to_stand_in(site, key)).cloned()
     }
 }
 

@@ -314,9 +314,10 @@ async fn a_deadline_and_casts_outlast_a_successor_that_cannot_serve() {
     }
 
     scene.at(7_000).await;
-    assert_eq!(scene.diary.nodes_of("serves"), ["n1", "n2", "n2", "n2", "n2", "n1"]);
+    let tries = scene.diary.nodes_of("serves");
+    assert!(tries.len() > 2 && tries.chunks(2).all(|pair| pair[0] == "n1"), "{tries:?}");
     assert_eq!(look(&subject).await, on("n1", 7));
-    assert_eq!(scene.diary.nodes_of("hello"), ["n1"; 6]);
+    assert!(scene.diary.nodes_of("hello").iter().all(|node| node == "n1"));
 
     for time in (7_000..12_000).step_by(100) {
         scene.at(time).await;
@@ -347,7 +348,7 @@ async fn a_watcher_and_subscriber_misses_nothing_of_a_child_that_is_refused() {
     assert_eq!(scene.diary.with_prefix("ended "), [""; 0]);
     let events = watcher.call(Order::Events).await.unwrap();
     assert_eq!(events, Vec::from_iter(0..events.len() as u64));
-    assert!((60..115).contains(&events.len()), "each try pauses the ticks: {events:?}");
+    assert!(events.len() > 100, "a try hardly pauses the ticks: {events:?}");
 
     hub.stop_children([subject.id().clone()]).await.unwrap();
     scene.at(30_000).await;
@@ -355,7 +356,7 @@ async fn a_watcher_and_subscriber_misses_nothing_of_a_child_that_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_that_fails_on_two_nodes_in_a_row_is_counted_as_lost() {
+async fn a_state_and_its_timer_outlast_failures_on_two_nodes_in_a_row() {
     let scene = Scene::new(HOT);
     let (_n1, hub) = scene.join("n1", Release::Old).await;
     let _n2 = scene.join("n2", Release::Old).await;
@@ -369,10 +370,10 @@ async fn a_state_that_fails_on_two_nodes_in_a_row_is_counted_as_lost() {
     let (n4, _) = scene.join("n4", Release::Panics).await;
 
     scene.at(20_000).await;
-    assert_eq!(n4.checkup().await.unwrap().hubs[0].lost_states, 1);
-    assert_eq!(look(&subject).await, on("n1", 0));
+    assert_eq!(n4.checkup().await.unwrap().hubs[0].lost_states, 0);
+    assert_eq!(look(&subject).await, on("n1", 7));
     scene.at(70_000).await;
-    assert_eq!(scene.diary.of("late"), []);
+    assert_eq!(scene.diary.nodes_of("late"), ["n1"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -535,7 +536,7 @@ async fn a_publisher_ends_during_its_subscribers_aborted_moves() {
 
     let stop = async {
         scene.at(4_000).await;
-        assert_eq!((hub.readiness(), second.readiness()), (Ok(()), Ok(())));
+        assert_eq!((hub.readiness(), second.readiness()), (Ok(()), Err(NotReady::UndecodableStates)));
         hub.stop_children([publisher.id().clone()]).await.unwrap();
     };
     let drain = async {

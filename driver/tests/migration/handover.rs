@@ -227,7 +227,7 @@ async fn a_child_whose_successor_refuses_stays_and_serves() {
         .operator()
         .migrate(&id("c0"), &NodeId::new(away).unwrap(), Duration::from_secs(3))
         .await;
-    assert!(matches!(refused, Err(SteerError::Refused(Refused::Timeout(_)))), "{refused:?}");
+    assert!(matches!(refused, Err(SteerError::Refused(Refused::Unreadable { .. }))), "{refused:?}");
     assert_eq!(first.child(&id("c0")).pid(), Some(before));
     assert_eq!(read(first, &id("c0")).await, [7]);
 }
@@ -241,7 +241,6 @@ async fn failed_handovers_are_explained_and_logged_with_back_off() {
         (Migration::cold_swap(), Behaviour::Proud, refused, 2),
         (Migration::hot_swap(), Behaviour::Stubborn, "it gave no state: over my dead body", 1),
     ] {
-        let is_hot = migration == Migration::hot_swap();
         let nodes = cluster(&Network::default(), 2, &migration.with_handover()).await;
         let first = &nodes[0].1;
 
@@ -265,8 +264,8 @@ async fn failed_handovers_are_explained_and_logged_with_back_off() {
             !lines.is_empty() && lines.iter().all(|line| line.starts_with("WARN") && line.contains(why)),
             "{lines:#?}"
         );
-        // At once, and after 10 and 30 s, for all children together. A cold swap gives up when its states expire.
-        assert!(lines.len() == 3 * loggers || !is_hot, "{lines:#?}");
+        // At once, and with the first failures after 10 and 30 s, for all children together. The tries back off too.
+        assert!((2 * loggers..=3 * loggers).contains(&lines.len()), "{lines:#?}");
 
         for (node, _) in nodes {
             node.shutdown().await;

@@ -423,12 +423,10 @@ async fn state_query_timeout_limits_snapshots() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn state_ttl_limits_kept_states() {
-    let cold = |state_ttl| Migration::ColdSwap { handover: true, state_ttl, state_query_timeout: 5 * S };
+async fn a_kept_state_outlasts_its_ttl_while_its_successor_starts() {
+    let cold = Migration::ColdSwap { handover: true, state_ttl: S, state_query_timeout: 5 * S };
     let takes = CallbackTimes { start: 3_000, ..CallbackTimes::default() };
-    let late = vec!["its state was not taken over in time".to_owned()];
-    assert_eq!(moved(cold(S), takes).await, ("n2".to_owned(), 0, late), "the child restarts without its state");
-    assert_eq!(moved(cold(5 * S), takes).await, ("n2".to_owned(), 7, vec![]));
+    assert_eq!(moved(cold, takes).await, ("n2".to_owned(), 7, vec![]));
 }
 
 #[tokio::test(start_paused = true)]

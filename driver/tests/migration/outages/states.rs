@@ -83,6 +83,16 @@ async fn a_leave_tries_other_takers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_does_not_take_a_child_from_a_slow_stand_in() {
+    for swap in [hot(), cold()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1", "n2", "n3"], 12).await;
+        cluster.inject(fault(Start, Takes(seconds(3))));
+        cluster.inject(fault(Accept, Fails).on("n1"));
+        assert_eq!(cluster.leave("n3", seconds(10)).await, 0, "{swap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_slow_begin_serving_gets_no_timeout() {
     for swap in [hot(), cold()] {
         let mut cluster = Cluster::new(swap.clone(), &["n1", "n2"], 12).await;
