@@ -10,6 +10,7 @@ use crate::config::limits;
 use crate::driver::QueuedMessage;
 use crate::registry::Key;
 use crate::time::Time;
+use crate::work::Work;
 
 /// The most bytes of new messages in all backlogs. The rest of the limit is left for returned mailboxes and parcels.
 const MAX_NEW_BYTES: usize = limits::BACKLOG_BYTES / 4;
@@ -31,6 +32,27 @@ pub(super) struct Backlogs {
     owning_casts: usize,
 }
 
+/// How long a move waits for the casts that still follow its child to this node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) enum MoveDelay {
+    /// The node stays, so waiting costs nothing.
+    #[default]
+    Unlimited,
+    /// The node leaves, and has time to spare.
+    Until(Time),
+    /// The states need the rest of the leave's time, and matter more than the order of the casts.
+    Over,
+}
+
+impl MoveDelay {
+    pub(super) fn deadline(self) -> Option<Time> {
+        match self {
+            Self::Until(until) => Some(until),
+            Self::Unlimited | Self::Over => None,
+        }
+    }
+}
+
 impl Calls {
     /// Lends a child's backlog to `change`, or an empty one. Meanwhile the table and its totals lack that backlog.
     pub(super) fn with_backlog<T>(&mut self, key: &Key, change: impl FnOnce(&mut Self, &mut Backlog) -> T) -> T {
@@ -49,9 +71,33 @@ impl Calls {
         self.backlogs.owning_casts > 0
     }
 
-    /// Whether casts may still arrive that precede the child's newer messages. A further move would mix them up.
-    pub(crate) fn awaits_flush(&self, key: &Key) -> bool {
+    /// Whether casts may still arrive that precede the child's newer messages.
+    pub(super) fn awaits_flush(&self, key: &Key) -> bool {
         self.backlogs.get(key).is_some_and(Backlog::awaits_flush)
+    }
+
+    /// Whether a child's move waits for the casts that follow its last move. A further move would mix them up.
+    pub(crate) fn delays_move(&self, key: &Key) -> bool {
+        self.move_delay != MoveDelay::Over && self.awaits_flush(key)
+    }
+
+    /// Lets no move wait for casts beyond `until`, because this node leaves.
+    pub(crate) fn limit_move_delay(&mut self, until: Time) {
+        self.move_delay = match self.move_delay {
+            MoveDelay::Unlimited => MoveDelay::Until(until),
+            MoveDelay::Until(earlier) => MoveDelay::Until(until.min(earlier)),
+            MoveDelay::Over => MoveDelay::Over,
+        };
+    }
+
+    /// Ends that wait once its time has come, and queues the children that it may have held.
+    pub(crate) fn expire_move_delay(&mut self, now: Time, work: &mut Work) {
+        if self.move_delay.deadline().is_some_and(|until| until <= now) {
+            self.move_delay = MoveDelay::Over;
+            if self.backlogs.by_child.values().any(|backlog| backlog.awaits_flush()) {
+                work.reconcile_all();
+            }
+        }
     }
 }
 

@@ -62,7 +62,7 @@ use crate::registry::Key;
 use crate::sabotage::InjectedDefect;
 use crate::site::Site;
 use crate::time::Time;
-use backlogs::Backlogs;
+use backlogs::{Backlogs, MoveDelay};
 use call::Call;
 use callers::Callers;
 pub(crate) use copies::local_receiver;
@@ -102,6 +102,7 @@ pub(crate) struct Calls {
     offers: PlannedOffers,
     callers: Callers,
     backlogs: Backlogs,
+    move_delay: MoveDelay,
     mail: Mail,
     receipts: Receipts,
     /// The delivered or kept calls that are really casts to a pid, so that no caller learns of their loss.

@@ -96,13 +96,19 @@ impl Calls {
         self.next_inquiry.map(|inquiry| inquiry.at)
     }
 
-    /// When the next call times out, or a backlog, an offer or a receipt is due. The end of a leave's grace counts while a call is open.
+    /// When the next call times out, or a backlog, an offer, a receipt or a delayed move is due. The end of a leave's
+    /// grace counts while a call is open.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let call = self
             .deadlines
             .first()
             .and_then(|(at, _)| earlier(Some(*at), self.running_grace_end()));
-        let others = [self.backlogs.next_deadline(), self.offers.deadline(), self.receipts.deadline()];
+        let others = [
+            self.backlogs.next_deadline(),
+            self.offers.deadline(),
+            self.receipts.deadline(),
+            self.move_delay.deadline(),
+        ];
         others.into_iter().fold(call, earlier)
     }
 

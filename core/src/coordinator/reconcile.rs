@@ -144,7 +144,7 @@ impl Hub {
 
         let moves = matches!(act, Some(Act::HandOver(..) | Act::Keep { yields: false } | Act::End(StopReason::Moved)));
         // Kept casts go only to an active copy, so a passive copy would wait for its own successor.
-        let awaits_casts = mine.role == Role::Active && self.calls.awaits_flush(key);
+        let awaits_casts = mine.role == Role::Active && self.calls.delays_move(key);
         if mine.state == RowState::Running
             && (moves && awaits_casts
                 || self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())

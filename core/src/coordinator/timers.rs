@@ -196,6 +196,7 @@ impl Hub {
             Timer::Call => {
                 self.with_routes(|calls, routes| calls.review_due_backlogs(step, routes));
                 self.with_routes(|calls, routes| calls.offer_due_casts(step, routes));
+                self.calls.expire_move_delay(step.now, &mut self.work);
                 self.expire_calls(step, step.now, self.site.config().children_per_slice());
             }
             Timer::CallInquiry => self.calls.inquire_about_slow_calls(step, &self.site),

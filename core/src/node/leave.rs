@@ -59,6 +59,7 @@ impl Node {
         for hub in self.hubs.values_mut() {
             hub.keep_losses();
             hub.await_successors(wait);
+            hub.limit_move_delay(self.now, deadline);
         }
         self.begin_leaves(effects);
     }
@@ -86,6 +87,7 @@ impl Node {
         if let Some(hub) = self.hubs.get_mut(&hub) {
             hub.keep_losses();
             hub.await_successors(wait_for_retries(self.now, closing.deadline));
+            hub.limit_move_delay(self.now, deadline);
         }
         self.hub_input(&hub, HubInput::Leave, effects);
     }

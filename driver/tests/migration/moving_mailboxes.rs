@@ -26,6 +26,8 @@ struct Office {
     start_time: Duration,
     work_time: Duration,
     casts_to_itself: bool,
+    /// The count of the [`Tally`].
+    tally: u64,
 }
 
 type Shared = Arc<Mutex<Office>>;
@@ -87,6 +89,7 @@ impl Child for Clerk {
 }
 
 struct Cluster {
+    network: Network,
     nodes: Vec<(NodeHandle, Hub)>,
     office: Shared,
 }
@@ -108,7 +111,13 @@ impl Cluster {
 
             let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
             let hub = node.hub(HubConfig { migration: migration.clone(), ..config() });
-            let hub = hub.resource(office.clone()).child::<Clerk>().start().await.unwrap();
+            let hub = hub
+                .resource(office.clone())
+                .child::<Clerk>()
+                .child::<Tally>()
+                .start()
+                .await
+                .unwrap();
             nodes.push((node, hub));
         }
 
@@ -118,7 +127,7 @@ impl Cluster {
         let host = nodes[0].1.get_or_start::<Clerk>("c", ()).await.unwrap().pid().unwrap().node;
         nodes.sort_by_key(|(node, _)| node.member().node != host);
         sleep(millis(100)).await;
-        Self { nodes, office }
+        Self { network, nodes, office }
     }
 
     fn plain(&self, from: usize) -> ChildRef<Clerk> {
@@ -412,5 +421,75 @@ async fn a_leave_awaits_its_nodes_calls_for_five_seconds() {
         };
         let (answer, left) = tokio::join!(clerk.call(note(0)), leave);
         assert_eq!((answer.is_ok(), left), (is_answered, Ok(0)), "{answer:?}");
+    }
+}
+
+/// Counts its notes, and hands the count over.
+struct Tally(u64);
+
+impl Child for Tally {
+    const KIND: &'static str = "tally";
+    type Args = ();
+    type Message = Job;
+    type Reply = ();
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Self(0))
+    }
+
+    async fn handle(&mut self, job: Job, ctx: &mut Context<Self>) {
+        let Job::Note(number, _) = job else { return ctx.sleep(millis(1_000)).await };
+        self.0 += 1;
+
+        let office = ctx.resource::<Shared>().unwrap();
+        let mut office = office.lock().unwrap();
+        office.handled.push(number);
+        office.tally = self.0;
+    }
+
+    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        State::of(&self.0).map(Some)
+    }
+
+    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+        self.0 = state.read()?;
+        Ok(())
+    }
+}
+
+/// The mailbox takes 20 s to arrive. A leave of 15 s cannot wait for it, and one of 90 s can.
+#[tokio::test(start_paused = true)]
+async fn a_leave_saves_the_state_of_a_child_whose_mailbox_is_still_arriving() {
+    for migration in [hot(), Migration::cold_swap().with_handover()] {
+        for (timeout, keeps_order) in [(millis(15_000), false), (millis(90_000), true)] {
+            let mut cluster = Cluster::new(migration.clone(), 4_000).await;
+            let host = cluster.nodes[0]
+                .1
+                .get_or_start::<Tally>("t", ())
+                .await
+                .unwrap()
+                .pid()
+                .unwrap()
+                .node;
+            cluster.nodes.sort_by_key(|(node, _)| node.member().node != host);
+            let [(_, first), (leaver, _), _] = &cluster.nodes[..] else { unreachable!() };
+
+            let tally = ChildRef::with_backpressure(first.child_ref::<Tally>("t").unwrap());
+            tally.cast(Job::Pause).await.unwrap();
+            for number in 0..1_200 {
+                tally.cast(Job::Note(number, vec![7; 16 << 10].into())).await.unwrap();
+            }
+
+            cluster.network.throttle(1_000_000);
+            first.operator().migrate(&id("t"), &leaver.member().node, MINUTE).await.unwrap();
+            assert!(cluster.office.lock().unwrap().handled.len() < 100, "the mailbox has arrived");
+            assert_eq!(leaver.leave(timeout).await, Ok(0), "{migration:?}");
+
+            sleep(MINUTE).await;
+            let handled = cluster.handled().await;
+            assert_eq!(cluster.office.lock().unwrap().tally, handled.len() as u64, "the state is lost");
+            assert_eq!(handled.len() as u64 + cluster.total("casts_dropped"), 1_200, "{migration:?}");
+            assert!(!keeps_order || handled.into_iter().eq(0..1_200), "{migration:?}");
+        }
     }
 }

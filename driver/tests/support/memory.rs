@@ -27,12 +27,19 @@ struct Faults {
     stalled: watch::Sender<bool>,
     /// Bytes to insert before the next write.
     junk: Mutex<Option<Vec<u8>>>,
+    /// The bytes per second that each stream carries.
+    rate: Mutex<Option<u32>>,
 }
 
 impl Network {
     /// Stops carrying data on all streams, until this is called with `false`.
     pub fn stall(&self, stalled: bool) {
         self.faults.stalled.send_replace(stalled);
+    }
+
+    /// Lets each stream carry only this many bytes per second, in each direction.
+    pub fn throttle(&self, rate: u32) {
+        *self.faults.rate.lock().unwrap() = Some(rate);
     }
 
     /// Inserts these bytes before the next write on any stream.
@@ -101,6 +108,11 @@ async fn carry(
     while let Ok(len @ 1..) = from.read(&mut part).await {
         if let Some(junk) = trouble.junk.lock().unwrap().take() {
             let _ = under_way.send((Instant::now() + delay, junk));
+        }
+
+        let rate = *trouble.rate.lock().unwrap();
+        if let Some(rate) = rate {
+            tokio::time::sleep(Duration::from_secs(len as u64) / rate).await;
         }
 
         if stalled.wait_for(|stalled| !stalled).await.is_err() {
