@@ -60,6 +60,7 @@ enum Act {
     InAccept(Box<Act>),
     Await(OwnEnd),
     FloodSelf,
+    Crash,
 }
 
 /// The operations that need the end of the callback which awaits them.
@@ -121,6 +122,7 @@ impl Busy {
             Act::InSnapshot(act) => self.in_snapshot = Some(*act),
             Act::InAccept(act) => self.in_accept = Some(*act),
             Act::Await(end) => note(format!("refused: {}", is_refused(end, ctx).await)),
+            Act::Crash => ctx.fail(ChildError::new("asked to")),
             Act::FloodSelf => {
                 let sender = ctx.self_sender();
                 for _ in 0..20_000 {
@@ -512,6 +514,32 @@ async fn a_call_to_the_own_name_in_stop_does_not_wait_for_the_successor() {
     pair.cast(0, Act::InStop(Act::Call("c0".into()).into())).await;
     pair.leave().await;
     assert!(matches!(&notes()[..], [call, _] if call.contains("would wait for itself")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_queued_call_from_stop_fails_at_once_when_the_successor_crashes() {
+    for has_route in [false, true] {
+        let pair = Pair::new(Migration::hot_swap().with_handover(), 1).await;
+        pair.cast(0, Act::InStop(Act::Later(Act::Call("c0".into()).into()).into()))
+            .await;
+
+        let crash = async {
+            until("the successor serves", || pair.has_moved(0)).await;
+            if has_route {
+                // After this call, the old node could send the next one past its driver.
+                sleep(50 * MS).await;
+                pair.hub.child_ref::<Busy>("c0").unwrap().call(Act::Count).await.unwrap();
+            }
+            pair.cast(0, Act::Later(Act::Later(Act::Crash.into()).into())).await;
+            pair.children[0].pid()
+        };
+        let ((), crashed) = tokio::join!(pair.migrate(0), crash);
+
+        sleep(S).await;
+        assert!(pair.children[0].pid().is_some_and(|pid| Some(pid) != crashed), "the restart waits");
+        let refusal = Err::<u32, _>(CallError::from(driver::CallRefusal::NotFound(id("c0"))));
+        assert_eq!(notes(), [format!("{refusal:?}"), "stopped".to_owned()]);
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -64,11 +64,12 @@ impl Children {
         }
     }
 
-    /// Whether a local instance of this child has yet to serve. Its calls to its own name must then pass the driver.
-    pub(crate) fn has_successor_of(&self, node: &Node, hub: &HubId, id: &ChildId) -> bool {
+    /// Whether a local instance of this child has yet to serve, or stops. Its calls to its own name must then pass the
+    /// driver.
+    pub(crate) fn has_changing_instance(&self, node: &Node, hub: &HubId, id: &ChildId) -> bool {
         let sequence = node.hub(hub).and_then(|core| core.local_instance(id));
         let instance = sequence.and_then(|sequence| self.hubs.get(hub)?.instances.get(&sequence));
-        instance.is_some_and(|instance| !instance.has_served())
+        instance.is_some_and(|instance| !instance.has_served() || instance.stop_deadlines.is_some())
     }
 
     /// Returns the outcome of a message that must not reach the core. `sender` awaits that outcome in a callback.
@@ -108,12 +109,13 @@ impl Children {
                 return Some(Err(refusal));
             }
 
-            // If the predecessor ends first, a call by name would go on to wait for its own sender.
-            if let (Target::Child(id), Some(predecessor)) = (&*to, serving)
+            // If the serving instance ends first, a call by name would go on to wait for the next one. That is the
+            // sender of a call from `start`, and waits for the sender of a call from `stop`.
+            if let (Target::Child(id), Some(other)) = (&*to, serving)
                 && is_single
-                && !instance.has_started
+                && (!instance.has_started || instance.stop_deadlines.is_some())
             {
-                *to = Target::Pid(id.clone(), predecessor);
+                *to = Target::Pid(id.clone(), other);
             }
             return None;
         }

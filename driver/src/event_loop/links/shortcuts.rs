@@ -134,7 +134,7 @@ impl Driver {
 
         for (hub, id) in take(&mut self.shortcuts.called_children) {
             if let Some((peer, copy)) = self.node.remote_copy(&hub, &id)
-                && !self.children.has_successor_of(&self.node, &hub, &id)
+                && !self.children.has_changing_instance(&self.node, &hub, &id)
                 && let Some((hub, shortcut)) = self.shortcuts.open.get(&(hub, peer.node.clone()))
                 && shortcut.peer == *peer
                 && let Some((spec, _)) = hub.shared().view.declared(&id)
