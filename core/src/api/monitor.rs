@@ -21,6 +21,9 @@ pub enum WatchFrom {
     /// In place of this earlier watch of the same child on this node, whose answer the caller then ignores. If a newer
     /// instance runs or is being started, the watch begins there. Otherwise it reports the earlier watch's end.
     Again(RequestId),
+    /// Like [`Mark`](Self::Mark), for a watcher whose snapshot is older than this node's start. If this node has never
+    /// listed the marked instance, the watch reports [`EndReason::Unknown`]. Hand only the plain `Mark` on.
+    MarkBeforeJoin(WatchMark),
 }
 
 /// The oldest instance that a watch concerns, by the order of the fencing tokens.
@@ -33,8 +36,8 @@ impl From<&Token> for WatchMark {
     }
 }
 
-/// Why a watched instance is gone. With any reason but [`Lost`](Self::Lost), the instance's own node has confirmed the
-/// end.
+/// Why a watched instance is gone. With any reason but [`Lost`](Self::Lost) and [`Unknown`](Self::Unknown), the
+/// instance's own node has confirmed the end.
 // This type travels between nodes, so new variants go at the end and need a new protocol version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -55,7 +58,8 @@ pub enum EndReason {
     Locked,
     /// The instance's node has left, and no other node could take the child.
     Left,
-    /// The instance's node no longer knows the reason, or a watch has found no trace of its child.
+    /// The instance's node no longer knows the reason, or a watch has found no trace of its child, or of the instance
+    /// that it has followed. The child may run again, or may only have moved.
     Unknown,
     /// The watcher's node no longer lists the instance, and cannot ask the instance's node. The instance may still run
     /// behind a partition.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::driver::Held;
 use crate::id::{ChildId, HubId};
-use crate::monitor::WatchFrom;
+use crate::monitor::{WatchFrom, WatchMark};
 
 type Name = (HubId, ChildId);
 /// A watch on its way. One that is over has no beginning.
@@ -22,11 +22,7 @@ impl<T> WatchList<T> {
     /// The bytes for [`Belongings::watches`](crate::driver::Belongings::watches).
     pub fn pack(&self, beginning: impl Fn(&T) -> WatchFrom) -> Bytes {
         let over = self.ended().map(|name| (name, None));
-        let all = self.open.iter().map(|(name, watch)| (name, Some(beginning(watch)))).chain(over);
-
-        // Names and numbers always encode.
-        all.flat_map(|entry| bincode::serde::encode_to_vec(entry, standard()).unwrap_or_default())
-            .collect()
+        encode(self.open.iter().map(|(name, watch)| (name, Some(beginning(watch)))).chain(over))
     }
 
     /// Reads a predecessor's watches, for [`inherited`](Self::inherited).
@@ -43,5 +39,30 @@ impl<T> WatchList<T> {
         }
 
         Ok(all)
+    }
+}
+
+fn encode<'a>(entries: impl Iterator<Item = (&'a Name, Option<WatchFrom>)>) -> Bytes {
+    // Names and numbers always encode.
+    entries
+        .flat_map(|entry| bincode::serde::encode_to_vec(entry, standard()).unwrap_or_default())
+        .collect()
+}
+
+/// Replaces the marks in packed watches. Leaves a custom driver's own form as it is.
+pub(super) fn change_marks(packed: &mut Bytes, change: impl Fn(&Name, WatchMark) -> WatchMark) {
+    let Ok(mut entries) = WatchList::<()>::unpack(packed) else { return };
+
+    let mut has_changed = false;
+    for (name, from) in &mut entries {
+        if let Some(WatchFrom::Mark(mark)) = from {
+            let new = change(name, *mark);
+            has_changed |= new != *mark;
+            *mark = new;
+        }
+    }
+
+    if has_changed {
+        *packed = encode(entries.iter().map(|(name, from)| (name, *from)));
     }
 }

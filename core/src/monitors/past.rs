@@ -10,7 +10,8 @@ use crate::time::Time;
 
 /// The most ends that a node keeps, and the most reasons that it keeps from other nodes.
 const MAX_ENDS: usize = 8_192;
-const MAX_AGE: Duration = Duration::from_secs(300);
+/// Longer than a watcher's state waits for an instance by default.
+const MAX_AGE: Duration = Duration::from_secs(900);
 
 /// An instance that has left the registry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

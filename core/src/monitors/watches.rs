@@ -8,8 +8,10 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use bytes::Bytes;
+
 use super::past::{End, PastEnds};
-use super::{EndReasons, Questions, RETRY_INTERVAL, Uncompared, WatchAction, ask, next_action};
+use super::{EndReasons, Questions, RETRY_INTERVAL, Uncompared, WatchAction, ask, list, next_action};
 use crate::config::limits;
 use crate::driver::{Effect, Reply};
 use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
@@ -24,6 +26,9 @@ use crate::time::Time;
 /// How long a watch waits for a name that the registry lacks. An address can overtake its child's start, and a stop can
 /// overtake the last instance's row.
 const ABSENCE: Duration = Duration::from_secs(2);
+
+/// The mark of a watch that knows no instance of its child.
+const BEFORE_ANY_INSTANCE: WatchMark = WatchMark(0, 0);
 
 /// The watches of this node's callers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -135,7 +140,12 @@ impl Watches {
         self.cancel(step, caller);
         let key = Key::new(id);
         let watch = match from {
-            WatchFrom::Mark(mark) => self.catch_up(step.now, key, mark),
+            WatchFrom::MarkBeforeJoin(mark) if self.has_missed(step.now, site, &key, mark) => {
+                return step
+                    .fx
+                    .push(Effect::Reply { id: caller, reply: Reply::Ended(Ok(EndReason::Unknown)) });
+            }
+            WatchFrom::Mark(mark) | WatchFrom::MarkBeforeJoin(mark) => self.catch_up(step.now, key, mark),
             WatchFrom::Again(earlier) => self.repeat(step, site, key, earlier),
             WatchFrom::Now => self.begin(step.now, site, key),
             WatchFrom::Start => Watch { awaits_start: true, ..self.begin(step.now, site, key) },
@@ -151,8 +161,39 @@ impl Watches {
         let past = self.past.0.of(now, &key.id);
         let oldest = rows(site, &key).map(|row| WatchMark(row.lineage, row.token)).min();
         let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();
-        let mark = oldest.or_else(after_past).unwrap_or(WatchMark(0, 0));
+        let mark = oldest.or_else(after_past).unwrap_or(BEFORE_ANY_INSTANCE);
         Watch::new(key, mark, VecDeque::new())
+    }
+
+    /// Whether the marked instance was gone before this node could list it.
+    fn has_missed(&mut self, now: Time, site: &Site, key: &Key, mark: WatchMark) -> bool {
+        let is_listed = rows(site, key).any(|row| WatchMark(row.lineage, row.token) <= mark);
+        let was_listed = self.past.0.of(now, &key.id).any(|end| end.mark <= mark);
+        mark != BEFORE_ANY_INSTANCE && !is_listed && !was_listed
+    }
+
+    /// Lets the packed watches of a moving watcher begin at the instances that run now. A node that has not seen the
+    /// earlier instances would take their moves for missed ends.
+    pub(crate) fn advance_marks(&self, site: &Site, packed: &mut Bytes) {
+        list::change_marks(packed, |(hub, id), mark| {
+            if *hub != site.config().id || !self.has_judged_all_since(id, mark) {
+                return mark;
+            }
+
+            // A predecessor that stops beside a serving instance no longer stands for the child.
+            let oldest = rows(site, &Key::new(id))
+                .map(|row| (row.state != RowState::Running, WatchMark(row.lineage, row.token)))
+                .min();
+            oldest.map_or(mark, |(_, oldest)| oldest.max(mark))
+        });
+    }
+
+    /// Whether a watch that began at `mark` is still open, and has passed over every end of the child.
+    fn has_judged_all_since(&self, id: &ChildId, mark: WatchMark) -> bool {
+        self.by_child
+            .range((id.clone(), RequestId(0))..=(id.clone(), RequestId(u64::MAX)))
+            .filter_map(|(_, caller)| self.open.get(caller))
+            .any(|watch| watch.mark == mark && watch.ends.is_empty())
     }
 
     /// A watch that first judges the ends since `mark`.
@@ -183,7 +224,7 @@ impl Watches {
         }
 
         let last = self.past.0.of(step.now, &key.id).next_back().map(|end| end.mark);
-        self.catch_up(step.now, key, last.unwrap_or(WatchMark(0, 0)))
+        self.catch_up(step.now, key, last.unwrap_or(BEFORE_ANY_INSTANCE))
     }
 
     pub(crate) fn cancel(&mut self, step: &mut Step<'_>, caller: RequestId) {

@@ -93,7 +93,7 @@ impl Inheritance {
         }
 
         for (name, from) in Held::inherited(held_watches(ctx), self.watches, self.has_state) {
-            ctx.replace_watch(name, from);
+            ctx.inherit_watch(name, from);
         }
 
         #[cfg(feature = "streams")]

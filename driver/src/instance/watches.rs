@@ -80,6 +80,19 @@ impl<C: Child> Context<C> {
         self.background.get_or_insert_default().watches.get_or_insert_default()
     }
 
+    /// Continues a predecessor's watch, or ends this instance's own.
+    pub(super) fn inherit_watch(&mut self, name: Name, from: Option<WatchFrom>) {
+        // A node that has seen the predecessor serve has also seen all ends since the snapshot. Only the marks of the
+        // watcher's own hub are recent enough to show a missed end.
+        let has_joined_since =
+            || name.0 == *self.hub().id() && self.hub().shared().view.predecessor(self.id()).is_none();
+        let from = match from {
+            Some(WatchFrom::Mark(mark)) if has_joined_since() => Some(WatchFrom::MarkBeforeJoin(mark)),
+            from => from,
+        };
+        self.replace_watch(name, from);
+    }
+
     /// Ends the watch of this name, and opens one that begins at `from`, if that is given.
     pub(super) fn replace_watch(&mut self, name: Name, from: Option<WatchFrom>) {
         let earlier = self.watches().open.remove(&name);
@@ -121,9 +134,10 @@ impl<C: Child> Context<C> {
         };
 
         let task = self.keyed_task(ended, TaskRole::Helper);
-        // A request's id means nothing to a successor.
-        let from = match earlier {
-            Some(earlier) if matches!(from, WatchFrom::Again(_)) => earlier.beginning(),
+        // A request's id and this node's start mean nothing to a successor.
+        let from = match (from, earlier) {
+            (WatchFrom::Again(_), Some(earlier)) => earlier.beginning(),
+            (WatchFrom::MarkBeforeJoin(mark), _) => WatchFrom::Mark(mark),
             _ => from,
         };
         self.watches().open.insert(key, OpenWatch { task, from, opened });

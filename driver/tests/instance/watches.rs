@@ -10,12 +10,15 @@ use futures_util::FutureExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, hub_with, id, log};
+use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, hub_with, id, log, node, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Carries out its arguments in `start`, and replies with the reasons that it has learned.
 struct Actor(Vec<EndReason>);
+
+/// How long each start takes on a node.
+struct StartTime(Duration);
 
 #[derive(Serialize, Deserialize)]
 enum Act {
@@ -47,6 +50,10 @@ impl Child for Actor {
     type Reply = Vec<EndReason>;
 
     async fn start(acts: Vec<Act>, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        if let Ok(takes) = ctx.resource::<StartTime>() {
+            ctx.sleep(takes.0).await;
+        }
+
         let mut actor = Self(Vec::new());
         actor.handle(acts, ctx).await;
         Ok(actor)
@@ -431,4 +438,71 @@ async fn watches_that_end_with_the_whole_cluster_raise_no_advice() {
     let lines = log::about("WARN");
     assert!(lines.iter().any(|line| line.contains("children have ended with this node")), "{lines:#?}");
     assert!(!lines.iter().any(|line| line.contains("begin_serving")), "{lines:#?}");
+}
+
+/// Cold swap. The watchers on n1 and n2 stop for a move to n3, which takes no state in time. Meanwhile `in_transit`
+/// runs, and then n4 starts and gets the states. Returns what each watcher on n4 has learned of the child `t`.
+async fn learned_on_a_node_that_starts_late(in_transit: impl AsyncFnOnce(&Hub)) -> Vec<Vec<EndReason>> {
+    let network = Network::slow(Duration::from_millis(2));
+    let config = HubConfig { migration: Migration::cold_swap().with_handover(), ..config() };
+    let open = async |name, labels: &[&'static str], start_time| {
+        let node = node(&network, name, &["n1"]).await;
+        let hub = node.hub(config.clone()).child::<Actor>().resource(StartTime(start_time));
+        let hub = hub.start().await.unwrap();
+        hub.joined().await.unwrap();
+        hub.operator().set_labels(labels.iter().copied().collect()).await.unwrap();
+        (node, hub)
+    };
+
+    let (_n1, hub) = open("n1", &["target"], Duration::ZERO).await;
+    let (_n2, old) = open("n2", &["target", "watcher"], Duration::ZERO).await;
+    sleep(SECOND).await;
+    let target = spec("t", []).restart(Restart::Permanent).requires(["target"]);
+    hub.start_child(target).await.unwrap().unwrap();
+    let names = || (0..9).map(|n| format!("w{n}"));
+    let watchers = names().map(|name| spec(name, []).restart(Restart::Permanent).requires(["watcher"]));
+    assert!(hub.start_children(watchers).await.unwrap().errors.is_empty());
+    for name in names() {
+        actor(&hub, &name).call(vec![Act::Watch("t".into())]).await.unwrap();
+    }
+
+    // The watches pass over this move, so their instance is no longer the one at which they began.
+    let other = if actor(&hub, "t").pid().unwrap().node.as_str() == "n1" {
+        "n2"
+    } else {
+        "n1"
+    };
+    hub.operator()
+        .migrate(&id("t"), &other.parse().unwrap(), SECOND * 5)
+        .await
+        .unwrap();
+    sleep(SECOND * 3).await;
+
+    let (n3, _) = open("n3", &["watcher"], SECOND * 60).await;
+    old.operator().set_labels(["target"].into_iter().collect()).await.unwrap();
+    until("the states are in transit", || names().all(|name| actor(&hub, &name).pid().is_none())).await;
+    in_transit(&hub).await;
+    sleep(SECOND).await;
+
+    let (_n4, _) = open("n4", &["watcher"], Duration::ZERO).await;
+    n3.shutdown().await;
+    sleep(SECOND * 20).await;
+
+    let mut all = Vec::new();
+    for name in names() {
+        assert_eq!(actor(&hub, &name).pid().unwrap().node.as_str(), "n4");
+        all.push(learned(&hub, &name).await);
+    }
+    all
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_during_a_watchers_move_reports_the_end_that_it_has_missed() {
+    let crash = async |hub: &Hub| actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
+    assert_eq!(learned_on_a_node_that_starts_late(crash).await, vec![vec![EndReason::Unknown]; 9]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_starts_during_a_watchers_move_reports_no_move_before_the_snapshot() {
+    assert_eq!(learned_on_a_node_that_starts_late(async |_| {}).await, vec![vec![]; 9]);
 }
