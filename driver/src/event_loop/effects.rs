@@ -73,8 +73,10 @@ impl Driver {
                 self.children.deliver_state(&hub, sequence, take);
             }
             Effect::BeginServing { hub, sequence, token, .. } => self.children.begin_serving(&hub, sequence, token),
-            Effect::Serve { hub, sequence, .. } => {
-                self.journal.record_serving(now, &hub, sequence);
+            Effect::Serve { hub, id, sequence, .. } => {
+                if !self.has_last_served_here(&hub, &id) {
+                    self.journal.record_serving(now, &hub, sequence);
+                }
                 self.journal.record_pause_end(now, &self.children, &hub, sequence);
                 self.children.serve(&hub, sequence);
             }
@@ -232,6 +234,12 @@ impl Driver {
             Some(core) => self.journal.record_hook(now, core, event),
             None => self.journal.record_uncounted_loss(hub, event),
         }
+    }
+
+    /// Whether an instance that begins to serve continues one on this node, as after an aborted move.
+    fn has_last_served_here(&self, hub: &HubId, id: &ChildId) -> bool {
+        let predecessor = self.children.hub(hub).and_then(|hub| hub.shared().view.predecessor(id));
+        predecessor.is_some_and(|member| member == self.shared.member)
     }
 
     /// Whether a child belongs to an extension. It may run twice, and has no state to lose.

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use driver::core::config::{HubConfig, Partition};
+use driver::core::config::{HubConfig, Migration, Partition};
 use driver::core::spec::ChildSpec;
 use driver::core::steering::Obstacle;
-use driver::{Hub, SpecExt};
+use driver::{ChildError, Context, Hub, SpecExt, State};
 
 use crate::support::{
     Ask, Counter, Network, Slow, cluster, cluster_of, cluster_with, config, hub, hub_with, id, log, node, until,
@@ -191,10 +191,50 @@ async fn nodes_log_how_many_children_come_and_go() {
     assert!(lines.iter().any(|line| line.contains(&gone)), "{gone} is not in {lines:#?}");
 }
 
+/// Hands a state over, and starts only on the node n1.
+struct Homesick;
+
+impl driver::Child for Homesick {
+    const KIND: &'static str = "homesick";
+    type Args = ();
+    type Message = ();
+    type Reply = ();
+
+    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        (ctx.pid().node.as_str() == "n1")
+            .then_some(Self)
+            .ok_or_else(|| ChildError::new("no connection"))
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) {}
+
+    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        State::of(&7).map(Some)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn aborted_moves_are_not_logged_as_moves() {
+    log::listen();
+    for migration in [Migration::cold_swap(), Migration::cold_swap().with_handover()] {
+        let network = Network::default();
+        let config = HubConfig { migration, ..config() };
+        let nodes = cluster_of::<Homesick>(&network, 1, config.clone()).await;
+        let specs = (0..20).map(|number| ChildSpec::of::<Homesick>(format!("h{number}"), ()).unwrap());
+        nodes[0].1.start_children(specs).await.unwrap();
+
+        let joined = node(&network, "n2", &["n1"]).await;
+        let _hub = joined.hub(config).child::<Homesick>().start().await.unwrap();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+        assert!(nodes[0].0.stats().children_ended > 0, "no move has begun");
+        assert_eq!(log::about("children have moved"), [""; 0]);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_kind_without_handover_is_logged_and_moves_no_state() {
     log::listen();
-    let migration = driver::core::config::Migration::hot_swap().with_handover();
+    let migration = Migration::hot_swap().with_handover();
     let nodes = cluster_with(&Network::default(), 2, HubConfig { migration, ..config() }).await;
     run(&nodes[0].1, 20).await;
     assert_eq!(nodes[1].0.leave(Duration::from_secs(10)).await.unwrap(), 0);

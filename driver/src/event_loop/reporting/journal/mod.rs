@@ -58,6 +58,8 @@ struct HubLog {
     departures: Departures,
     duplicates: Duplicates,
     move_batch: Option<MoveBatch>,
+    /// The children that this node has stopped for a move, and that serve nowhere yet. Such a move may still be aborted.
+    in_transit: BTreeMap<ChildId, Transit>,
     /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
     paused_at: BTreeMap<u64, Time>,
     /// The standbys that were given a state. A state has moved only once its standby serves.
@@ -73,6 +75,13 @@ struct HubLog {
     last_loss: SmolStr,
     /// How many of the losses that the core has counted the journal has seen, also of children without a state.
     seen_losses: u64,
+}
+
+/// A move whose old instance has ended.
+struct Transit {
+    to: NodeId,
+    /// Whether this node has kept the child's state, and so awaits the successor even in a leave.
+    keeps_state: bool,
 }
 
 /// Event counters of one hub on this node, since the hub was opened.
@@ -128,7 +137,10 @@ impl Journal {
                 };
                 hub_log.failing.record_failure(now, hub, child, &why, false);
             }
-            HookEvent::ChildRegistered { id: child, pid } => hub_log.failing.record_up(now, hub, child, &pid.node),
+            HookEvent::ChildRegistered { id: child, pid } => {
+                hub_log.failing.record_up(now, hub, child, &pid.node);
+                hub_log.record_up(now, child, &pid.node, pid.node == me);
+            }
             HookEvent::ChildPidUpdated { pid, .. } if pid.node == me => hub_log.counts.restarted += 1,
             HookEvent::PreRedistribution { .. } => {
                 // Each redistribution gets a separate log line.
@@ -137,8 +149,9 @@ impl Journal {
                 }
             }
             HookEvent::MigrationCompleted { node, children } => {
-                hub_log.counts.moved_out += children.len() as u64;
-                hub_log.moves(now).record_move_out(now, node, children.len());
+                for child in children {
+                    hub_log.record_stop_for_move(now, hub, child, node);
+                }
             }
             HookEvent::HandoverDelivered { children, .. } => {
                 let states = children.iter().filter(|child| !hub_log.empty_snapshots.remove(*child)).count();
@@ -239,12 +252,7 @@ impl Journal {
     pub(crate) fn report(&mut self, now: Time, hub: &Hub, sequence: u64, event: &ChildEvent) {
         let hub_log = self.hub_log(&hub.config().id);
         match event {
-            ChildEvent::Started => {
-                hub_log.counts.started += 1;
-                if let Some(moving) = &mut hub_log.move_batch {
-                    moving.started += 1;
-                }
-            }
+            ChildEvent::Started => hub_log.counts.started += 1,
             ChildEvent::Exited { reason } => {
                 hub_log.paused_at.remove(&sequence);
                 hub_log.standbys_with_state.remove(&sequence);
@@ -331,6 +339,7 @@ impl Journal {
         if let Some(hub_log) = self.hubs.get_mut(hub) {
             hub_log.failing.forget(child);
             hub_log.empty_snapshots.remove(child);
+            hub_log.in_transit.remove(child);
         }
     }
 
@@ -378,7 +387,8 @@ impl Journal {
                 hub_log.down_scan.scan_if_due(now, &hub.shared().view);
             }
 
-            if let Some(moving) = hub_log.move_batch.take_if(|moving| moving.is_over(now, hub)) {
+            let is_any_in_transit = !hub_log.in_transit.is_empty();
+            if let Some(moving) = hub_log.move_batch.take_if(|moving| moving.is_over(now, hub, is_any_in_transit)) {
                 let took = moving.log(id);
                 if let Some((took, hub)) = took.zip(children.hub(id)) {
                     hub.shared().timing.record_moves(took);
@@ -408,6 +418,32 @@ impl Journal {
 }
 
 impl HubLog {
+    /// Records that the old instance of a moving child has ended. The move counts once the child serves elsewhere.
+    fn record_stop_for_move(&mut self, now: Time, hub: &Hub, child: &ChildId, to: &NodeId) {
+        if hub.registry().lookup(child).is_some_and(|found| !found.placements.is_empty()) {
+            return self.record_move_out(now, to);
+        }
+
+        self.moves(now).record_departure(now);
+        let keeps_state = hub.local_instance(child).is_some();
+        self.in_transit.insert(child.clone(), Transit { to: to.clone(), keeps_state });
+    }
+
+    /// Records that an instance has begun to serve on `node`.
+    fn record_up(&mut self, now: Time, child: &ChildId, node: &NodeId, is_local: bool) {
+        match (self.in_transit.remove(child), &mut self.move_batch) {
+            (Some(_), _) if !is_local => self.record_move_out(now, node),
+            (None, Some(moving)) if is_local => moving.started += 1,
+            // The child is back from an aborted move, or has started outside this node's moves.
+            _ => {}
+        }
+    }
+
+    fn record_move_out(&mut self, now: Time, to: &NodeId) {
+        self.counts.moved_out += 1;
+        self.moves(now).record_move_out(now, to);
+    }
+
     /// Logs an instance that has ended normally by itself, if its rule restarts it.
     fn log_self_stop(&mut self, now: Time, hub: &Hub, sequence: u64) {
         if let Some(id) = hub.child_of(sequence)
@@ -438,7 +474,13 @@ impl HubLog {
     fn finish(mut self, hub: &HubId) {
         self.log_lost_states(hub);
         self.duplicates.log(hub);
-        if let Some(moving) = self.move_batch {
+
+        // A leave does not wait for a successor that needs no state.
+        let unawaited = self.in_transit.values().filter(|transit| !transit.keeps_state);
+        if let Some(moving) = &mut self.move_batch {
+            for transit in unawaited {
+                moving.count_move_out(&transit.to);
+            }
             let _ = moving.log(hub);
         }
     }

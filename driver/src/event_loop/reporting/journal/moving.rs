@@ -24,7 +24,7 @@ pub(super) struct MoveBatch {
     last_move_at: Time,
     moved_in: BTreeMap<NodeId, usize>,
     moved_out: BTreeMap<NodeId, usize>,
-    /// Children that started on this node during the batch.
+    /// Children that began to serve on this node during the batch.
     pub(super) started: usize,
     /// Children whose state was handed over, to or from this node, during the batch.
     pub(super) with_state: usize,
@@ -47,14 +47,24 @@ impl MoveBatch {
         *self.moved_in.entry(from).or_default() += 1;
     }
 
-    pub(super) fn record_move_out(&mut self, now: Time, to: &NodeId, count: usize) {
+    pub(super) fn record_move_out(&mut self, now: Time, to: &NodeId) {
         self.last_move_at = now;
-        *self.moved_out.entry(to.clone()).or_default() += count;
+        self.count_move_out(to);
     }
 
-    pub(super) fn is_over(&self, now: Time, hub: &Hub) -> bool {
+    pub(super) fn count_move_out(&mut self, to: &NodeId) {
+        *self.moved_out.entry(to.clone()).or_default() += 1;
+    }
+
+    /// Keeps the batch open for a child that has stopped here, and is about to serve elsewhere.
+    pub(super) fn record_departure(&mut self, now: Time) {
+        self.last_move_at = now;
+    }
+
+    pub(super) fn is_over(&self, now: Time, hub: &Hub, is_any_in_transit: bool) -> bool {
         let rest = now.since(self.last_move_at);
-        rest >= UNSETTLED_QUIET_PERIOD || rest >= BATCH_END_QUIET_PERIOD && hub.is_settled() && hub.starting_len() == 0
+        let is_settled = || hub.is_settled() && hub.starting_len() == 0 && !is_any_in_transit;
+        rest >= UNSETTLED_QUIET_PERIOD || rest >= BATCH_END_QUIET_PERIOD && is_settled()
     }
 
     /// Logs the batch and returns its duration, unless no child has moved.
