@@ -84,6 +84,7 @@ fn routes(resources: &Resources) -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
         .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
         .route("/v1/hubs/{hub}/children/{id}/unpin", post(steer::unpin))
+        .route("/v1/hubs/{hub}/children/{id}/drop-state", post(steer::drop_state))
         .route("/v1/hubs/{hub}/children/{id}/metadata", post(metadata::change))
         .merge(steering().route_layer(layer_with(resources.node.clone(), steer::check_boot)))
         .merge(page::routes())
@@ -128,7 +129,7 @@ async fn no_such_route(uri: Uri) -> ApiError {
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store, \
                 /maintenance, /snapshot, /archive, /archive/{kind}, /retire/{kind}, /senders/{kind}, /inbox, /inbox-schema, /keep-keys/{kind}, /search/{kind}, /reindex/{kind}, \
                 /call-each/{kind}, /delete-each/{kind}, /erase/{kind}, /activities under \
-                /v1/hubs/{hub}; /call, /events, /explain, /migrate, /unpin, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
+                /v1/hubs/{hub}; /call, /events, /explain, /migrate, /unpin, /drop-state, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
 
     let hint = format!("{hint}; {SLASH_IN_ID_HINT}");

@@ -89,6 +89,7 @@ fn run(command: Command) -> failure::Outcome {
         Command::Plan(args) => client::plan(&args),
         Command::Migrate(args) => client::migrate(&args),
         Command::Unpin(args) => client::unpin(&args),
+        Command::DropState(args) => client::drop_state(&args),
         Command::Cordon(args) => client::cordon(&args),
         Command::Uncordon(args) => client::uncordon(&args),
         Command::Drain(args) => client::drain(&args),

@@ -104,6 +104,8 @@ impl From<SteerError> for ApiError {
             Why::Unreadable { .. } => (StatusCode::CONFLICT, "unreadable"),
             // Error `pin_needed` (409): a hub that is guided or has a load balancer cannot remove a pin
             Why::PinNeeded(_) => (StatusCode::CONFLICT, "pin_needed"),
+            // Error `no_waiting_state` (409): no state of the child waits on this node
+            Why::NoWaitingState { .. } => (StatusCode::CONFLICT, "no_waiting_state"),
             // Error `still_here` (409): the node to forget is up
             Why::StillHere(_) => (StatusCode::CONFLICT, "still_here"),
             // Error `draining` (409): the node is already draining

@@ -236,6 +236,18 @@ pub(crate) async fn unpin(
     Ok(Json(Done { status: Status::Ok, node: node.member().node.to_string() }))
 }
 
+pub(crate) async fn drop_state(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+) -> Result<Json<Done>, ApiError> {
+    let Path((name, id)) = path?;
+    let hub = hub(&node, &name)?;
+    let id = child_id(&id)?;
+
+    hub.operator().drop_state(&id).await?;
+    Ok(Json(Done { status: Status::Ok, node: node.member().node.to_string() }))
+}
+
 pub(crate) async fn explain(
     State(node): State<NodeHandle>,
     path: Result<Path<(String, String)>, PathRejection>,

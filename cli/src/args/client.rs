@@ -273,6 +273,14 @@ pub(crate) struct UnpinArgs {
     pub(crate) at: HubArgs,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct DropStateArgs {
+    /// The child, whose state must wait on the node at --admin
+    pub(crate) id: String,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
 /// Arguments of commands that act on one node.
 #[derive(Debug, Args)]
 pub(crate) struct OneNodeArgs {

@@ -18,6 +18,7 @@ pub(super) const COMMANDS: Groups = &[
             "plan",
             "migrate",
             "unpin",
+            "drop-state",
             "drain",
             "undrain",
             "cordon",

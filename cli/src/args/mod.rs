@@ -23,9 +23,9 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 pub(crate) use client::{
-    CallArgs, ClientArgs, DoctorArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs,
-    LabelsArgs, LeaveHubArgs, LsArgs, MetadataArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs,
-    ResetArgs, SettingsArgs, StartArgs, StopArgs, SubscribeArgs, TopArgs, UnpinArgs, WatchArgs, WeightArgs,
+    CallArgs, ClientArgs, DoctorArgs, DrainArgs, DropStateArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs,
+    ImportArgs, LabelsArgs, LeaveHubArgs, LsArgs, MetadataArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange,
+    ReadyArgs, ResetArgs, SettingsArgs, StartArgs, StopArgs, SubscribeArgs, TopArgs, UnpinArgs, WatchArgs, WeightArgs,
 };
 pub(crate) use durable::{
     DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableRestore, DurableSearch, MessageChoice,
@@ -168,6 +168,8 @@ pub(crate) enum Command {
     Migrate(MigrateArgs),
     /// Remove a child's pin, so that the hub's distribution places it again
     Unpin(UnpinArgs),
+    /// Drop the state that waits for a child's next instance, so that the child starts without it
+    DropState(DropStateArgs),
     /// Place no new children on a node; it keeps those it has
     Cordon(OneNodeArgs),
     /// Undo a cordon

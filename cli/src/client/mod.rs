@@ -47,8 +47,8 @@ pub(crate) use ready::ready;
 pub(crate) use settings::settings;
 pub(crate) use start::start;
 pub(crate) use steer::{
-    cordon, drain, forget, hubs, leave_hub, migrate, pause, plan, reset_cluster_size, resume, set_labels, set_weight,
-    uncordon, undrain, unpin,
+    cordon, drain, drop_state, forget, hubs, leave_hub, migrate, pause, plan, reset_cluster_size, resume, set_labels,
+    set_weight, uncordon, undrain, unpin,
 };
 pub(crate) use top::top;
 pub(crate) use transfer::{export, import};

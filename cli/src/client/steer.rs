@@ -16,8 +16,8 @@ use crate::api::steering::{
 };
 use crate::api::{Count, Counts, HubRow, MemberRow, RegistryRows};
 use crate::args::{
-    ClientArgs, DrainArgs, ForgetArgs, HubArgs, LabelsArgs, LeaveHubArgs, MigrateArgs, OneNodeArgs, PlanArgs,
-    PlanChange, ResetArgs, UnpinArgs, WeightArgs,
+    ClientArgs, DrainArgs, DropStateArgs, ForgetArgs, HubArgs, LabelsArgs, LeaveHubArgs, MigrateArgs, OneNodeArgs,
+    PlanArgs, PlanChange, ResetArgs, UnpinArgs, WeightArgs,
 };
 use crate::failure::{Failure, Outcome};
 use crate::output::line;
@@ -214,6 +214,19 @@ pub(crate) fn unpin(args: &UnpinArgs) -> Outcome {
     }
 
     line(format_args!("{} has no pin: the hub's distribution places it", args.id));
+    Ok(())
+}
+
+/// Runs `process-hub drop-state`: drops the state of a child that waits on the asked node.
+pub(crate) fn drop_state(args: &DropStateArgs) -> Outcome {
+    let hub = resolve_hub(&args.at)?;
+    let path = format!("/children/{}/drop-state", encode_segment(&args.id));
+    let done: Done = hub.post(&path, &json!({}), NO_EXTRA_WAIT)?;
+    if args.at.client.json {
+        return print_json(&done);
+    }
+
+    line(format_args!("{} has dropped the state of {}, which starts again without it", done.node, args.id));
     Ok(())
 }
 
