@@ -28,11 +28,12 @@ pub(crate) const HUB_TIMEOUT: Duration = Duration::from_secs(30);
 const HUB_POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Runs after the snapshot. The context keeps everything, since the move may yet be aborted.
-pub(super) fn pack<C: Child>(ctx: &mut Context<C>) -> Result<Belongings, ChildError> {
+#[cfg_attr(not(feature = "streams"), expect(unused_variables, reason = "only events depend on the state"))]
+pub(super) fn pack<C: Child>(ctx: &mut Context<C>, has_state: bool) -> Result<Belongings, ChildError> {
     let mut belongings = Belongings::default();
     #[cfg(feature = "streams")]
     {
-        belongings.events = ctx.pack_events()?;
+        belongings.events = ctx.pack_events(has_state)?;
     }
 
     belongings.timers = moving::pack(ctx)?;

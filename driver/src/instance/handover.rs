@@ -73,7 +73,8 @@ pub(super) async fn prepare<C: Child>(
                 serving::detach(ctx).await;
                 Narrator::of(ctx).show_state(child, false);
                 let state = child.prepare_handover(ctx).await?;
-                let belongings = belongings::pack(ctx)?;
+                let has_state = state.as_ref().is_some_and(|state| !state.bytes().is_empty());
+                let belongings = belongings::pack(ctx, has_state)?;
                 if !belongings.is_empty() {
                     report(ctx, ChildEvent::Belongings { attempt: freeze.attempt, belongings: Box::new(belongings) });
                 }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::inbox::{Bookmark, Key};
 use super::logs::{CAPACITY_BYTES, History};
 use super::wire::{Address, Body, LOGS_PORT, Position};
-use super::{lock, port, with_logs};
+use super::{PublishGuard, lock, port, with_logs};
 use crate::child::{Child, ChildError};
 use crate::codec::{self, Encoding};
 use crate::context::Context;
@@ -59,15 +59,26 @@ impl CarriedEvents {
 }
 
 impl<C: Child> Context<C> {
-    /// Returns no bytes for a child without events, subscribers and subscriptions.
-    pub(crate) fn pack_events(&mut self) -> Result<Bytes, ChildError> {
-        let has_published = self.background.as_ref().is_some_and(|it| it.publishing.is_some());
+    /// Returns no bytes for a child without events, subscribers and subscriptions. If the child `has_state`, the next
+    /// instance continues its numbers, so this one withholds its further events.
+    pub(crate) fn pack_events(&mut self, has_state: bool) -> Result<Bytes, ChildError> {
+        let has_published = self.publishing().is_some();
         let has_log = has_published || {
             let logs = lock(&self.hub().0.streams.logs);
             !logs.0.is_empty() && logs.0.contains(Position::start_of(&self.pid()).epoch)
         };
         let epoch = has_log.then(|| self.stream_epoch());
-        let published = epoch.map(|epoch| with_logs(self.hub(), |logs, _, _| logs.hand_over(epoch)));
+        let published = epoch.map(|epoch| {
+            with_logs(self.hub(), |logs, now, answers| {
+                // The state includes the events of a try to resume that has failed.
+                logs.release(now, epoch, answers);
+                if has_state {
+                    logs.withhold(epoch);
+                }
+                logs.hand_over(epoch)
+            })
+        });
+
         let all = self.background.as_ref().and_then(|it| it.subscriptions.as_deref());
         let mut room = MAX_UNREAD_BYTES;
         let subscriptions: Vec<_> = all
@@ -98,12 +109,31 @@ impl<C: Child> Context<C> {
         if let Some(observer) = &self.hub().0.streams.observer {
             observer.continued(self.id(), head, epoch);
         }
-        with_logs(self.hub(), |logs, now, answers| logs.inherit(now, epoch, history, answers));
+        with_logs(self.hub(), |logs, now, answers| {
+            logs.inherit(now, epoch, history, answers);
+            logs.withhold(epoch);
+        });
 
-        let notice = Body::Continued { epoch: head.epoch, by: self.pid() };
-        port::send(self.hub(), LOGS_PORT, &Address { node: from, port: LOGS_PORT }, notice);
+        if let Some(publishing) = self.publishing() {
+            publishing.predecessor = Some(Box::new((from, head.epoch)));
+        }
     }
 
-    /// Runs when the core lets this instance serve, at the end of a move or after an aborted one.
-    pub(crate) fn announce_events(&mut self) {}
+    /// Runs when the core lets this instance serve, at the end of a move or after an aborted one. Subscribers get the
+    /// withheld events, and a successor names itself to those that still follow its predecessor.
+    pub(crate) fn announce_events(&mut self) {
+        let Some(publishing) = self.publishing() else { return };
+        let predecessor = publishing.predecessor.take();
+        let own_epoch = self.stream_epoch();
+        with_logs(self.hub(), |logs, now, answers| logs.release(now, own_epoch, answers));
+
+        if let Some((node, epoch)) = predecessor.map(|boxed| *boxed) {
+            let notice = Body::Continued { epoch, by: self.pid() };
+            port::send(self.hub(), LOGS_PORT, &Address { node, port: LOGS_PORT }, notice);
+        }
+    }
+
+    fn publishing(&mut self) -> Option<&mut PublishGuard> {
+        self.background.as_mut()?.publishing.as_mut()
+    }
 }

@@ -38,10 +38,33 @@ pub(super) struct History {
 /// Links an instance to the others that share its numbers.
 #[derive(Debug, Default)]
 struct Lineage {
-    /// The position of each earlier instance at its snapshot, newest first. Such an instance may have published more,
-    /// under numbers that this instance uses for other events.
+    /// The position of each earlier instance at its snapshot, newest first. On an older release, such an instance may
+    /// have published more, under numbers that this instance uses for other events.
     ancestors: Vec<Position>,
     successor: Option<Box<Pid>>,
+}
+
+/// The events of an instance that may never serve. Another instance would then use their numbers again.
+#[derive(Debug)]
+struct Withheld {
+    last_number: u64,
+    /// The latest events, as many as a log keeps.
+    log: Log,
+}
+
+impl Withheld {
+    fn publish(&mut self, now: Time, event: Option<Bytes>) -> u64 {
+        match event {
+            Some(event) => {
+                self.log.push(now, event);
+                self.log.drop_while(|log| log.events.len() > 1 && log.is_over_capacity());
+            }
+            None => self.log.drop_while(|_| true),
+        }
+
+        self.last_number += 1;
+        self.last_number
+    }
 }
 
 pub(super) type Answers = Vec<(Address, Batch)>;
@@ -54,6 +77,8 @@ pub(super) struct Logs {
     last_numbers: BTreeMap<u64, u64>,
     /// By epoch, for the instances that have taken part in a handover. An entry goes with the log of its ended instance.
     lineages: BTreeMap<u64, Lineage>,
+    /// By epoch, for a successor until it serves, and for a predecessor from its snapshot until it resumes.
+    withheld: BTreeMap<u64, Withheld>,
     bytes: usize,
 }
 
@@ -75,6 +100,10 @@ impl Logs {
     /// Adds an event of an instance, and returns its number. If `event` is `None`, skips a number, so that subscribers
     /// get a gap.
     pub(super) fn publish(&mut self, now: Time, epoch: u64, event: Option<Bytes>, answers: &mut Answers) -> u64 {
+        if let Some(withheld) = self.withheld.get_mut(&epoch) {
+            return withheld.publish(now, event);
+        }
+
         let last = self.last_numbers.entry(epoch).or_default();
         *last += 1;
         let number = *last;
@@ -83,8 +112,24 @@ impl Logs {
         number
     }
 
-    pub(super) fn last_number(&self, epoch: u64) -> Option<u64> {
-        self.last_numbers.get(&epoch).copied()
+    /// Keeps an instance's further events from the subscribers until [`Logs::release`]. They are dropped if the instance
+    /// ends first.
+    pub(super) fn withhold(&mut self, epoch: u64) {
+        let last_number = *self.last_numbers.entry(epoch).or_default();
+        self.withheld.insert(epoch, Withheld { last_number, log: Log::default() });
+    }
+
+    /// Adds the withheld events of an instance to its log, and withholds no more.
+    pub(super) fn release(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
+        let Some(Withheld { last_number, log }) = self.withheld.remove(&epoch) else { return };
+        let former = self.last_numbers.insert(epoch, last_number);
+        if former == Some(last_number) {
+            return;
+        }
+
+        let before = Position { epoch, number: last_number - log.events.len() as u64 };
+        let events = log.events.into_iter().map(|(event, _)| event);
+        self.append(now, Topic::Instance(epoch), before, events, answers);
     }
 
     /// Whether an instance has recent events or subscribers.
@@ -125,6 +170,7 @@ impl Logs {
 
     /// Marks the log of an instance as ended, if that instance has published.
     pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
+        self.withheld.remove(&epoch);
         let Some(number) = self.last_numbers.remove(&epoch) else { return };
         self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;
 
@@ -154,13 +200,12 @@ impl Logs {
 
         let old = log.events.len();
         for event in events {
-            log.bytes += EVENT_OVERHEAD + event.len();
-            log.events.push_back((event, now));
+            log.push(now, event);
         }
 
         let added = log.events.len() - old;
         log.head = Some((before.plus(added), now));
-        log.drop_while(|log| log.events.len() > added && (log.events.len() > CAPACITY || log.bytes > CAPACITY_BYTES));
+        log.drop_while(|log| log.events.len() > added && log.is_over_capacity());
         self.bytes += log.bytes;
 
         for (to, (after, at)) in std::mem::take(&mut log.fetches) {
@@ -236,6 +281,15 @@ impl Logs {
 }
 
 impl Log {
+    fn push(&mut self, now: Time, event: Bytes) {
+        self.bytes += EVENT_OVERHEAD + event.len();
+        self.events.push_back((event, now));
+    }
+
+    fn is_over_capacity(&self) -> bool {
+        self.events.len() > CAPACITY || self.bytes > CAPACITY_BYTES
+    }
+
     fn drop_while(&mut self, is_too_much: impl Fn(&Self) -> bool) {
         while is_too_much(self)
             && let Some((event, _)) = self.events.pop_front()

@@ -1,7 +1,7 @@
 //! The API through which children publish events.
 
 use bytes::Bytes;
-use process_hub_core::id::ChildId;
+use process_hub_core::id::{ChildId, NodeId};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -63,6 +63,8 @@ pub trait Publisher {
 pub(crate) struct PublishGuard {
     hub: Hub,
     stream_epoch: u64,
+    /// Until a successor serves: its predecessor's node and epoch.
+    pub(super) predecessor: Option<Box<(NodeId, u64)>>,
 }
 
 impl Drop for PublishGuard {
@@ -109,7 +111,8 @@ impl<C: Child> Context<C> {
 
         let hub = self.hub().clone();
         let epoch = Position::start_of(&self.pid()).epoch;
-        self.background.get_or_insert_default().publishing = Some(PublishGuard { hub, stream_epoch: epoch });
+        self.background.get_or_insert_default().publishing =
+            Some(PublishGuard { hub, stream_epoch: epoch, predecessor: None });
         epoch
     }
 }

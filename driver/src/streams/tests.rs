@@ -162,6 +162,39 @@ fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
 }
 
 #[test]
+fn withheld_events_are_bounded_and_go_out_only_on_release() {
+    for (count, before, sent) in [(2, 1, 2), (CAPACITY + 5, 6, 1_024)] {
+        let mut logs = Logs::default();
+        let answers = &mut Answers::new();
+        logs.publish(Time::ZERO, 7, Some("e".into()), answers);
+        logs.fetch(Time::ZERO, Address { node: node(), port: 9 }, Topic::Instance(7), Some(at(7, 1)));
+
+        logs.withhold(7);
+        for number in 2..2 + count as u64 {
+            assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into()), answers), number);
+        }
+        assert_eq!(answers.len(), 0);
+
+        logs.release(Time::ZERO, 7, answers);
+        let (_, batch) = answers.remove(0);
+        assert_eq!((batch.before, batch.events.len()), (at(7, before), sent));
+    }
+}
+
+#[test]
+fn a_follower_waits_longer_for_an_instance_if_it_has_the_last_events() {
+    for (is_last, gap_at) in [(false, 30_000), (true, 900_000)] {
+        let start = Position::start_of(&pid(1));
+        let follower = &mut InstanceFollower::resume(Some((pid(1), start)));
+        step(follower, 0, Input::Awaited);
+        step(follower, 1, Input::Batch(Batch { before: start, is_last, ..Batch::default() }));
+
+        assert_eq!(step(follower, gap_at - 1, Input::Tick), []);
+        assert_eq!(step(follower, gap_at, Input::Tick), [Output::Gap]);
+    }
+}
+
+#[test]
 fn logs_are_bounded_and_forget_idle_children() {
     let mut logs = Logs::default();
     let answers = &mut Answers::new();

@@ -1,5 +1,6 @@
 //! Subscriptions and streamed replies.
 
+mod failed_moves;
 pub(crate) mod moving_subscriptions;
 mod streamed_replies;
 mod subscribing_children;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use driver::prelude::*;
-use driver::{NodeHandle, ServeCause, Subscription};
+use driver::{NodeHandle, Subscription};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 
@@ -25,8 +25,6 @@ pub(crate) enum Quirk {
     TicksOnArrival,
     TicksInStop,
     StopsAtFive,
-    /// A successor publishes as it begins to serve, and fails if that event has the number 3.
-    FailsAtThree,
 }
 
 impl Ticker {
@@ -56,14 +54,6 @@ impl Child for Ticker {
         let mut ticker = Self { count: 0, quirk };
         ticker.tick(ticker.has(Quirk::TicksInStart).into(), ctx);
         Ok(ticker)
-    }
-
-    async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
-        if self.has(Quirk::FailsAtThree) && self.count > 0 && ctx.publish(&3).unwrap() == 3 {
-            // Lets the subscriber read the event first.
-            ctx.sleep(Duration::from_secs(2)).await;
-            ctx.fail(ChildError::new("no connection"));
-        }
     }
 
     async fn handle(&mut self, times: u64, ctx: &mut Context<Self>) {
@@ -137,7 +127,7 @@ pub(crate) fn number(update: Update<u64>) -> u64 {
     number
 }
 
-async fn drain(updates: &mut Subscription<u64>) -> Vec<u64> {
+pub(super) async fn drain(updates: &mut Subscription<u64>) -> Vec<u64> {
     let mut numbers = Vec::new();
     while let Ok(Some(update)) = timeout(Duration::from_secs(6), updates.next()).await {
         numbers.push(number(update));
@@ -188,7 +178,7 @@ async fn a_move_is_a_gap_only_if_a_number_is_used_again() {
         (Quirk::SlowArrival, &[1, 2, 3][..]),
         (Quirk::TicksInStart, &[2, 3, 4]),
         (Quirk::TicksOnArrival, &[1, 2, 3, 4]),
-        (Quirk::TicksInStop, &[1, 2, 3, 0, 3]),
+        (Quirk::TicksInStop, &[1, 2, 3]),
         (Quirk::KeepsNoState, &[1, 2, 0, 1]),
     ] {
         for config in swaps() {
@@ -199,20 +189,5 @@ async fn a_move_is_a_gap_only_if_a_number_is_used_again() {
             ticker.call(1).await.unwrap();
             assert_eq!(drain(&mut updates).await, expected);
         }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_retried_successor_counts_on_after_a_gap() {
-    for config in swaps() {
-        let (nodes, ticker, mut updates) = subscribed(config, Some(Quirk::FailsAtThree)).await;
-        ticker.call(2).await.unwrap();
-        assert!(move_on(&nodes, "t").await);
-
-        let mut numbers = Vec::new();
-        while let Ok(Some(update)) = timeout(Duration::from_secs(6), updates.next()).await {
-            numbers.push(if let Update::Event(number, _) = update { number } else { 0 });
-        }
-        assert_eq!(numbers, [1, 2, 3, 0, 5]);
     }
 }

@@ -15,6 +15,8 @@ use crate::streams::wire::{Batch, Position, Topic};
 const LINGER: Duration = Duration::from_secs(1);
 /// How long a follower waits for the next instance of a child that is still declared, as during a cold move.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a follower that has all events of the last instance. It is longer than a state waits by default.
+const WAITING_STATE_TIMEOUT: Duration = Duration::from_secs(900);
 /// The longest time that a datagram may be in transit, and so how long entries stay in `former_sources`.
 const MAX_TRANSIT_TIME: Duration = Duration::from_secs(120);
 
@@ -171,7 +173,8 @@ impl InstanceFollower {
         }
     }
 
-    /// The instance to read after the source. While the child is awaited, the source's successor is only a standby.
+    /// The instance to read after the source. While the child is awaited, a successor on an older release may only be a
+    /// standby.
     fn next_pid(&self) -> Option<&Pid> {
         let successor = self.source.as_ref().and_then(|source| source.successor.as_ref());
         successor
@@ -191,10 +194,18 @@ impl InstanceFollower {
             .is_some_and(|at| at <= now || source.is_exhausted || self.cursor.is_none())
     }
 
+    /// Whether the source has ended, and the follower has read all of its events.
+    fn has_last_events(&self) -> bool {
+        self.source
+            .as_ref()
+            .is_some_and(|source| source.is_exhausted && source.has_answered)
+    }
+
     /// When to report that the child has no instance.
     fn absent_at(&self) -> Option<Time> {
         let wait = match self.source.as_ref().filter(|source| !source.is_exhausted) {
             _ if self.is_beginning => Duration::ZERO,
+            _ if self.is_awaited && self.has_last_events() => WAITING_STATE_TIMEOUT,
             _ if self.is_awaited => SUCCESSOR_TIMEOUT,
             Some(source) if source.has_answered => 2 * LINGER,
             Some(_) => 2 * REFETCH_PERIOD + LINGER,
