@@ -87,7 +87,7 @@ export function obstacle({ what, node = '', nodes = [], reason = '', differs = [
     case 'held':
       return ['It is about to move: all nodes must know its copies first.'];
     case 'occupied':
-      return ['Its copy on ', nodeName(node), ' has to end first.'];
+      return ['Its copy on ', nodeName(node), ' has to end first, or to hand its state over.'];
     case 'back_off':
       return ['It failed, and waits for its next start.'];
     case 'deferred':

@@ -224,6 +224,7 @@ fn hubs_are_checked() {
         (json!({"steering.nodes.n2.cordoned": true}), "warning cordoned"),
         (json!({"steering.nodes.n2.draining": true}), "warning drained"),
         (not_ready("rejected"), "error not_ready"),
+        (not_ready("cannot_start"), "error not_ready"),
         (not_ready("joining"), "warning not_ready"),
         (not_ready("locked"), ""),
         (backing_off, "error not_ready"),

@@ -64,6 +64,9 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
         Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
         Why::TooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "too_large"),
         Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+        // Error `not_serving` (503): the child's state waits for an instance that can begin to serve; the message was
+        //   not handled
+        Why::NotServing(..) => (StatusCode::SERVICE_UNAVAILABLE, "not_serving"),
         // Error `gone` (502): the child ended before it replied
         Why::Gone(_) => (StatusCode::BAD_GATEWAY, "gone"),
         // Error `child_failed` (500): the child's callback failed; see the log of its node
@@ -76,6 +79,11 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
         // These errors' messages contain no hint, so add one.
         Why::Timeout(_) | Why::Gone(_) => {
             ApiError::new(status, code, why, "read the child's state before you repeat it")
+        }
+        // The cause is the child's own text, so no colon marks the hint.
+        Why::NotServing(id, cause) => {
+            let hint = "the message was not handled: try again later, and see `process-hub doctor`";
+            ApiError::new(status, code, format!("child `{id}` does not serve: {cause}"), hint)
         }
         Why::Failed(..) => ApiError::new(status, code, why, "see the log of the child's node"),
         _ => ApiError::from_text(status, code, why),
@@ -105,7 +113,7 @@ impl From<SteerError> for ApiError {
             // Error `pin_needed` (409): a hub that is guided or has a load balancer cannot remove a pin
             Why::PinNeeded(_) => (StatusCode::CONFLICT, "pin_needed"),
             // Error `no_waiting_state` (409): no state of the child waits on this node
-            Why::NoWaitingState { .. } => (StatusCode::CONFLICT, "no_waiting_state"),
+            Why::NoWaitingState(_) => (StatusCode::CONFLICT, "no_waiting_state"),
             // Error `still_here` (409): the node to forget is up
             Why::StillHere(_) => (StatusCode::CONFLICT, "still_here"),
             // Error `draining` (409): the node is already draining

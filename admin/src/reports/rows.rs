@@ -30,10 +30,11 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
         NotReady::BackingOff => {
             "it joins by itself if it stays up; the logs of its earlier runs may show why they ended"
         }
-        NotReady::UndecodableStates => {
-            "keep the old nodes running, and give this node a release that reads their states; to lose those states \
-             instead, add the label `accept-loss:KIND` to this node"
+        NotReady::UndecodableStates | NotReady::CannotStart => {
+            "keep the other nodes running, and mend the cause of the failed moves or this node's release; the node \
+             tries again by itself; to lose the kind's states instead, add the label `accept-loss:KIND` to this node"
         }
+        NotReady::TryingStates => "ask again soon; if this lasts, `process-hub doctor` names the slow callback",
         NotReady::OtherStore => "give it the store of the others: the log names both",
         NotReady::Rejected => {
             "mend the cause that its log names, such as another cookie, a name in use or another service's port; only \

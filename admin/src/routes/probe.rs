@@ -106,8 +106,8 @@ async fn ready(
         place
     };
     if is_trusted
-        && why == NotReady::UndecodableStates
-        && let Some(error) = undecodable_states(&node, &place)
+        && matches!(why, NotReady::UndecodableStates | NotReady::CannotStart)
+        && let Some(error) = failed_moves(&node, &place, why)
     {
         return Err(error);
     }
@@ -116,9 +116,8 @@ async fn ready(
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
 }
 
-/// Names a child of each kind whose states the first unready hub cannot decode, with its error.
-fn undecodable_states(node: &NodeHandle, place: &str) -> Option<ApiError> {
-    let why = NotReady::UndecodableStates;
+/// Names a child of each kind that has failed to move to the first unready hub, with its error.
+fn failed_moves(node: &NodeHandle, place: &str, why: NotReady) -> Option<ApiError> {
     let hubs = node.hubs();
     let layer = Layer::of(hubs.iter().find(|hub| hub.readiness() == Err(why))?);
     let symptoms = layer

@@ -198,7 +198,7 @@ fn describe_obstacle(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
         }
         ObstacleRow::Paused => "rebalancing is paused: process-hub resume".to_owned(),
         ObstacleRow::Held => "it is about to be moved: its copies must be known everywhere first".to_owned(),
-        ObstacleRow::Occupied { node } => format!("its copy on {node} has to end first"),
+        ObstacleRow::Occupied { node } => format!("its copy on {node} has to end first, or to hand its state over"),
         ObstacleRow::BackOff => "it failed on this node, and waits for its next start".to_owned(),
         ObstacleRow::Deferred => {
             "its copy on this node stays for now: a move was refused or failed, and is tried again".to_owned()

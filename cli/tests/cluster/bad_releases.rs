@@ -16,13 +16,17 @@ use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use crate::support::cluster::{CHILDREN, call};
-use crate::support::process::Node;
+use crate::support::http::refused;
+use crate::support::process::{Node, assert_prints, client};
 use crate::support::{service, until, when};
 
 const SOUND: u8 = 1;
 const OTHER_TYPE: u8 = 2;
 const CANNOT_SERVE: u8 = 3;
 const LACKS_KIND: u8 = 4;
+const CANNOT_START: u8 = 5;
+/// No instance can take a state over.
+const POISONED: u8 = 6;
 
 struct Release(u8);
 
@@ -42,8 +46,11 @@ impl Child for Tally {
     type Message = u64;
     type Reply = u64;
 
-    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
-        Ok(Self { count: 0 })
+    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        match ctx.resource::<Release>()?.0 {
+            CANNOT_START => Err(ChildError::new("wrong password")),
+            _ => Ok(Self { count: 0 }),
+        }
     }
 
     async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
@@ -65,6 +72,7 @@ impl Child for Tally {
     async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
         match ctx.resource::<Release>()?.0 {
             OTHER_TYPE => state.read().map(|OtherTally { total }| self.count = total),
+            POISONED => Err(ChildError::new("a bad state")),
             _ => state.read().map(|state| *self = state),
         }
     }
@@ -105,9 +113,16 @@ async fn run(flags: &[&str]) -> bool {
 fn passes_probe(node: &Node) -> bool {
     until("the probe has a verdict", || {
         let (status, answer) = node.get("/v1/ready");
-        let is_final = status == 200 || answer.to_string().contains("undecodable_states");
+        let is_refusal = |code| answer.to_string().contains(code);
+        let is_final = status == 200 || is_refusal("undecodable_states") || is_refusal("cannot_start");
         when(is_final, answer).map(|_| status == 200)
     })
+}
+
+/// Asserts that a client command fails, and that its output contains `words`.
+fn assert_fails(node: &Node, args: &[&str], words: &str) {
+    let (status, printed) = client(node, args);
+    assert!(status == 1 && printed.contains(words), "{args:?} ended with {status} and said {printed:?}");
 }
 
 /// Starts these tallies, and adds 7 to each.
@@ -177,10 +192,61 @@ fn roll_out_and_back(migration: &str, bad: u8) {
 }
 
 #[test]
+fn a_node_whose_starts_fail_names_the_error_to_operators() {
+    run_if_asked();
+    let old = Node::start_by(service::command(SOUND), "n1", &["--migration", "cold:handover"]);
+    assert!(passes_probe(&old));
+    start_tallies(&old, 0..30);
+
+    let flags = ["--migration", "cold:handover", "--join", &old.listen];
+    let new = Node::start_by(service::command(CANNOT_START), "n2", &flags);
+    assert!(!passes_probe(&new));
+
+    let (status, answer) = new.get("/v1/ready");
+    assert!(answer.to_string().contains("wrong password"), "{answer}");
+    refused(&(status, answer), 503, "cannot_start");
+    assert_fails(&new, &["ready", "--wait", "--timeout", "100ms"], "wrong password");
+
+    let (_, findings) = old.get("/v1/findings");
+    assert!(findings.to_string().contains("cannot_start"), "{findings}");
+    assert_counts(&old, 0..30, 0);
+}
+
+#[test]
+fn an_operator_drops_one_waiting_state() {
+    run_if_asked();
+    let old = Node::start_by(service::command(POISONED), "n1", &["--migration", "cold:handover"]);
+    let flags = ["--migration", "cold:handover", "--join", &old.listen];
+    let new = Node::start_by(service::command(POISONED), "n2", &flags);
+    assert!(passes_probe(&old) && passes_probe(&new));
+
+    assert_prints(&new, &["cordon", "n2"], "");
+    start_tallies(&old, 0..2);
+    assert_prints(&new, &["uncordon", "n2"], "");
+    refused(&old.post(&format!("{CHILDREN}/t0/drop-state"), &json!({})), 409, "no_waiting_state");
+
+    let (status, answer) = old.post(&format!("{CHILDREN}/t0/migrate"), &json!({"to": "n2", "timeout_ms": 1_000}));
+    assert_ne!(status, 200, "{answer}");
+    until("a finding names the command", || {
+        let (_, findings) = new.get("/v1/findings");
+        when(findings.to_string().contains("process-hub drop-state t0"), findings)
+    });
+    until("a call names the cause", || {
+        let (status, answer) = new.post(&format!("{CHILDREN}/t0/call?timeout_ms=200"), &json!(0));
+        when(status == 503 && answer.to_string().contains("a bad state"), answer)
+    });
+
+    assert_fails(&new, &["drop-state", "t0"], "no state of child `t0` waits on this node");
+    assert_prints(&old, &["drop-state", "t0"], "n1 has dropped the state of t0");
+    assert_eq!(call(&new, "t0", &json!(0)), (200, json!(0)));
+    assert_counts(&new, 1..2, 0);
+}
+
+#[test]
 #[ignore = "long"]
 fn bad_releases_lose_no_state_under_hot_swap() {
     run_if_asked();
-    for bad in [OTHER_TYPE, CANNOT_SERVE, LACKS_KIND] {
+    for bad in [OTHER_TYPE, CANNOT_SERVE, CANNOT_START, LACKS_KIND] {
         roll_out_and_back("hot:handover", bad);
     }
 }
@@ -189,7 +255,7 @@ fn bad_releases_lose_no_state_under_hot_swap() {
 #[ignore = "long"]
 fn bad_releases_lose_no_state_under_cold_swap() {
     run_if_asked();
-    for bad in [OTHER_TYPE, CANNOT_SERVE, LACKS_KIND] {
+    for bad in [OTHER_TYPE, CANNOT_SERVE, CANNOT_START, LACKS_KIND] {
         roll_out_and_back("cold:handover", bad);
     }
 }

@@ -111,7 +111,7 @@ fn error_index(error: &CallError) -> usize {
         CallError::Refused(Refusal::NotFound(_)) | CallError::StartFailed { .. } => 0,
         CallError::Refused(Refusal::Overloaded(_)) => 1,
         CallError::Refused(Refusal::TooLarge { .. }) => 2,
-        CallError::Refused(Refusal::Timeout(_)) => 3,
+        CallError::Refused(Refusal::Timeout(_) | Refusal::NotServing(..)) => 3,
         CallError::Refused(Refusal::Gone(_)) => 4,
         CallError::Refused(Refusal::Locked(_)) => 6,
         CallError::Codec(_) => 7,
