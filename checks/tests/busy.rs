@@ -29,6 +29,7 @@ fn request(verb: Verb, waiter: Option<usize>, target: usize, span: Span, answer:
         span,
         answer,
         handled_at,
+        handler: None,
         deferred: None,
     }
 }
@@ -43,6 +44,7 @@ fn good() -> History {
         node,
         lifetime: Span::since(at(from)),
         served_at: Some(at(from)),
+        serves_since: Some(at(from)),
         end: None,
         state: None,
         adopted: None,
@@ -125,7 +127,7 @@ fn end_other(history: &mut History, end: End) {
 fn add_failed_start(history: &mut History) {
     let end = Some((at(1), End::FailedToStart));
     let failed = Instance { lifetime: span(1, 1), end, has_stopped: true, ..history.instances[1].clone() };
-    history.instances.push(failed);
+    history.instances.push(Instance { serves_since: None, ..failed });
     history
         .callbacks
         .push(Callback { has_failed: true, ..callback(3, Occasion::Serve, span(1, 1)) });
@@ -140,6 +142,66 @@ fn add_cycle(history: &mut History, verb: Verb) {
     history.callbacks.push(callback(1, Occasion::Message, span(19, 27)));
     history.requests.push(request(verb, Some(2), 1, span(20, 25), Answer::TimedOut));
     history.requests.push(request(verb, Some(4), 0, span(20, 25), Answer::TimedOut));
+}
+
+fn lose_state(history: &mut History) {
+    history.instances[0].state = Some(Version { instance: 0, messages: 2 });
+}
+
+fn admit_state(history: &mut History) {
+    leave(history).account.states = 1;
+    leave(history).has_succeeded = false;
+}
+
+fn probe(seconds: u64, readiness: Readiness) -> Probe {
+    Probe { at: at(seconds), hub: 0, readiness }
+}
+
+/// An outage overlaps the leave, and does no harm.
+fn add_outage(history: &mut History) {
+    history.outage = Some(Outage { span: span(18, 38), calm_since: at(38) });
+    history.children.iter_mut().for_each(|it| it.home = "n2".into());
+    history.nodes[0].probes = vec![probe(0, Readiness::Ready), probe(20, Readiness::Absent)];
+    history.nodes[1].probes = vec![probe(0, Readiness::Ready)];
+    history.nodes[1].name = "n2".into();
+    leave(history).timeout = at(30);
+}
+
+/// In the outage, a node joins at 30 s and is ready at once. Child 1 is due there until it is stopped at 39 s.
+fn add_new_node(history: &mut History) {
+    add_outage(history);
+    let probes = vec![probe(30, Readiness::Ready)];
+    history
+        .nodes
+        .push(Node { name: "n3".into(), is_struck: true, probes, ..Node::default() });
+    history.children[1].home = "n3".into();
+
+    history.removals.push((1, span(39, 39)));
+    let stopped = &mut history.instances[1];
+    stopped.end = Some((at(39), End::Removed));
+    stopped.lifetime.to = at(39);
+    stopped.has_stopped = true;
+}
+
+fn await_proof(history: &mut History) {
+    history.nodes[2].probes = vec![probe(30, Readiness::Unproven), probe(39, Readiness::Ready)];
+}
+
+/// The `start` of a successor fails on the new node.
+fn add_failed_try(history: &mut History, child: usize, span: Span) {
+    let start = callback(history.instances.len(), Occasion::Start, span);
+    history.callbacks.push(Callback { has_failed: true, ..start });
+    history.instances.push(Instance {
+        child,
+        node: 2,
+        lifetime: span,
+        served_at: None,
+        serves_since: None,
+        end: Some((span.to, End::FailedToStart)),
+        state: None,
+        adopted: None,
+        has_stopped: true,
+    });
 }
 
 type Change = fn(&mut History);
@@ -170,11 +232,21 @@ const CASES: &[(Topic, Change, Change)] = &[
     (Topic(Accounted, Subject::Casts), add_failed_start, |it| it.requests[2].targets = vec![1]),
     (
         Topic(Accounted, Subject::States),
-        |it| it.instances[0].state = Some(Version { instance: 0, messages: 2 }),
         |it| {
-            leave(it).account.states = 1;
-            leave(it).has_succeeded = false;
+            lose_state(it);
+            it.nodes[0].leave = None;
         },
+        |it| it.nodes[0].counted.states = 1,
+    ),
+    (Topic(Accounted, Subject::Leaves), |it| it.instances[2].serves_since = Some(at(29)), admit_state),
+    (
+        Topic(Accounted, Subject::Order),
+        |it| {
+            it.requests[0].handler = Some(5);
+            let cast = request(Verb::ConfirmedCast, None, 0, span(20, 20), Answer::Done);
+            it.requests.push(Request { handler: Some(4), ..cast });
+        },
+        |it| it.requests[2].handler = Some(6),
     ),
     (
         Topic(Accounted, Subject::Callbacks),
@@ -262,6 +334,105 @@ const CASES: &[(Topic, Change, Change)] = &[
             it.instances[2].end = Some((at(31), End::Removed));
         },
         |it| it.instances[2].end = Some((at(34), End::Removed)),
+    ),
+    (
+        Topic(Truthful, Subject::Successors),
+        |it| it.callbacks.push(callback(2, Occasion::Event, span(26, 26))),
+        |it| it.callbacks[4].span = span(30, 30),
+    ),
+    (
+        Topic(Truthful, Subject::Readiness),
+        |it| {
+            add_new_node(it);
+            add_failed_try(it, 1, span(31, 31));
+        },
+        await_proof,
+    ),
+    (
+        Topic(Truthful, Subject::Readiness),
+        |it| {
+            add_new_node(it);
+            it.nodes[2].rejects_arguments = true;
+        },
+        await_proof,
+    ),
+    (
+        Topic(Harmless, Subject::States),
+        |it| {
+            add_outage(it);
+            lose_state(it);
+            it.nodes[0].leave = None;
+            it.nodes[0].probes.pop();
+            it.nodes[0].counted.states = 1;
+        },
+        |it| it.instances[2].adopted = it.instances[0].state,
+    ),
+    (
+        Topic(Harmless, Subject::Pauses),
+        |it| {
+            add_outage(it);
+            it.nodes[0].leave = None;
+            it.nodes[0].probes.pop();
+            it.callbacks[2].occasion = Occasion::Prepare;
+            it.callbacks[2].span = span(19, 19);
+            it.requests.pop();
+        },
+        |it| it.callbacks.insert(3, callback(2, Occasion::Accept, span(20, 27))),
+    ),
+    (
+        Topic(Harmless, Subject::Tries),
+        |it| {
+            add_new_node(it);
+            await_proof(it);
+            (0..14).for_each(|_| add_failed_try(it, 1, span(32, 32)));
+        },
+        |it| it.acts.push(span(31, 33)),
+    ),
+    (
+        Topic(Harmless, Subject::Tries),
+        |it| {
+            add_new_node(it);
+            await_proof(it);
+            for (child, span) in [(0, span(32, 32)), (1, span(32, 32)), (0, span(33, 35)), (1, span(34, 36))] {
+                add_failed_try(it, child, span);
+            }
+        },
+        |it| it.instances[6].lifetime.from = at(35),
+    ),
+    (
+        Topic(Harmless, Subject::Leaves),
+        |it| {
+            add_outage(it);
+            lose_state(it);
+            admit_state(it);
+        },
+        |it| it.nodes[1].is_struck = true,
+    ),
+    (
+        Topic(Harmless, Subject::Readiness),
+        |it| {
+            add_new_node(it);
+            it.nodes[2].probes = vec![probe(30, Readiness::Unproven)];
+        },
+        await_proof,
+    ),
+    (
+        Topic(Harmless, Subject::Readiness),
+        |it| {
+            add_outage(it);
+            it.nodes[1]
+                .probes
+                .extend([probe(30, Readiness::Unproven), probe(36, Readiness::Ready)]);
+        },
+        |it| it.nodes[1].probes[2].at = at(33),
+    ),
+    (
+        Topic(Harmless, Subject::Places),
+        |it| {
+            add_outage(it);
+            it.children[0].home = "n1".into();
+        },
+        |it| it.children[0].home = "n2".into(),
     ),
 ];
 

@@ -1,12 +1,20 @@
 //! Nothing vanishes: each message, state, callback and task is done, refused to its sender, or in an account.
 
+use std::collections::BTreeMap;
+use std::time::Duration;
+
 use super::history::*;
 use super::{Promise, Report, Subject, Topic};
+
+/// A node keeps the casts of a child without a serving instance for five minutes.
+const CASTS_KEPT: Duration = Duration::from_secs(299);
 
 pub(super) fn judge(history: &History, report: &mut Report) {
     messages(history, report);
     casts(history, report);
+    order(history, report);
     states(history, report);
+    clean_leaves(history, report);
     callbacks(history, report);
     tasks(history, report);
 }
@@ -18,7 +26,7 @@ fn reported(node: &Node, of: fn(&Losses) -> u64) -> u64 {
 }
 
 /// How many losses a leave has reported in a way that stops a deployment. Without a taker, a warning is enough.
-fn admitted(leave: &Leave, of: fn(&Losses) -> u64) -> u64 {
+pub(super) fn admitted(leave: &Leave, of: fn(&Losses) -> u64) -> u64 {
     if leave.has_succeeded && leave.has_taker {
         0
     } else {
@@ -66,8 +74,9 @@ fn casts(history: &History, report: &mut Report) {
         }
 
         let loss = cast.handled_at.is_empty().then(|| history.describe(number));
+        let has_expired = loss.is_some() && history.pauses_long(cast.targets[0], CASTS_KEPT, cast.span);
         let has_lasting_receiver =
-            !history.may_be_removed(cast.targets[0], cast.queued()) && !is_for_itself(history, cast);
+            !history.may_be_removed(cast.targets[0], cast.queued()) && !is_for_itself(history, cast) && !has_expired;
         // Only its sender's node knows of a cast that has not crossed a broken link.
         if cast.verb == Verb::ConfirmedCast && has_lasting_receiver && !may_be_on_broken_link(history, cast) {
             confirmed.push(loss.clone());
@@ -92,35 +101,39 @@ fn may_be_on_broken_link(history: &History, cast: &Request) -> bool {
 /// Whether an instance that never finished its start has cast to its own name. Such a cast is meant for that instance.
 fn is_for_itself(history: &History, cast: &Request) -> bool {
     let sender = cast.waiter.map(|callback| history.callbacks[callback].instance);
-    let never_served = |instance: usize| {
-        let mut callbacks = history.callbacks.iter();
-        !callbacks.any(|it| it.instance == instance && it.occasion == Occasion::Serve && !it.is_cut)
-    };
+    let sender = sender.map(|instance| &history.instances[instance]);
+    sender.is_some_and(|it| it.child == cast.targets[0] && it.serves_since.is_none())
+}
 
-    // A successor with a state is built again, and keeps its mailbox.
-    let has_failed_for_good = |it: &Instance| matches!(it.end, Some((_, End::FailedToStart))) && it.adopted.is_none();
-    sender.is_some_and(|number| {
-        let instance = &history.instances[number];
-        instance.child == cast.targets[0] && (never_served(number) || has_failed_for_good(instance))
-    })
+/// A sender that awaits each call or confirmed cast gets its messages handled in that order.
+fn order(history: &History, report: &mut Report) {
+    let mut latest = BTreeMap::<_, Vec<usize>>::new();
+    for (number, message) in history.requests.iter().enumerate() {
+        let child = message.targets.first().copied();
+        let Some((child, handler)) = child.zip(message.handler) else { continue };
+        if message.verb == Verb::PlainCast || !history.children[child].hands_over {
+            continue;
+        }
+
+        let sent = latest.entry((message.node, message.waiter, child)).or_default();
+        let is_awaited = |it: &Request| it.answer == Answer::Done && it.span.to <= message.span.from;
+        if let Some(&earlier) = sent.iter().rfind(|it| is_awaited(&history.requests[**it]))
+            && !history.is_partitioned(history.requests[earlier].queued())
+        {
+            let is_in_order = history.requests[earlier].handler < Some(handler);
+            report.check(Topic(Promise::Accounted, Subject::Order), is_in_order, || {
+                format!("a message overtakes another: {}; {}", history.describe(number), history.describe(earlier))
+            });
+        }
+        sent.push(number);
+    }
 }
 
 fn states(history: &History, report: &mut Report) {
     let mut cases = Vec::new();
-    for (number, instance) in history.instances.iter().enumerate() {
-        let Some((at, End::Moved | End::Replaced | End::Left | End::Killed)) = instance.end else { continue };
-        // The next `start` makes a state again that nothing has gone into.
-        let is_fresh = instance.state.is_none_or(|state| state.messages == 0);
-        if !history.children[instance.child].hands_over || instance.served_at.is_none() || is_fresh {
-            continue;
-        }
-
-        let moving = history.absence(instance.child, at, instance.lifetime.from);
-        let moving = Span { to: moving.to.max(instance.lifetime.to), ..moving };
-        if !history.is_partitioned(moving) && !history.may_be_removed(instance.child, moving) {
-            let is_lost = history.has_lost_state(instance);
-            cases.push(is_lost.then(|| format!("{} at {at:.2?}", history.name_of(number))));
-        }
+    for (number, moving) in history.moved_states().filter(|(_, moving)| !history.is_partitioned(*moving)) {
+        let is_lost = history.has_lost_state(&history.instances[number]);
+        cases.push(is_lost.then(|| format!("{} at {:.2?}", history.name_of(number), moving.from)));
     }
 
     let of_node = |node: &Node| match &node.leave {
@@ -130,12 +143,29 @@ fn states(history: &History, report: &mut Report) {
     check_count(report, Subject::States, cases, history.nodes.iter().map(of_node).sum(), "states are lost");
 }
 
+/// The account of a leave counts each state whose successor does not serve yet, even if that one serves later.
+fn clean_leaves(history: &History, report: &mut Report) {
+    for (node, leave) in history.leaves() {
+        let mut cases = Vec::new();
+        for (number, moving) in history.moved_states() {
+            let instance = &history.instances[number];
+            if instance.node == node && moving.overlaps(leave.span) && !history.is_partitioned(moving) {
+                let is_delivered = history.continued_at(instance).is_some_and(|at| at <= leave.span.to);
+                cases.push((!is_delivered).then(|| history.name_of(number)));
+            }
+        }
+
+        let counted = leave.counted_before.states + admitted(leave, |it| it.states);
+        check_count(report, Subject::Leaves, cases, counted, "states have no serving successor when a leave ends");
+    }
+}
+
 fn callbacks(history: &History, report: &mut Report) {
     for (number, node) in history.nodes.iter().enumerate() {
         let mut killed = Vec::new();
         let mut unstopped = Vec::new();
         for (instance, it) in history.instances.iter().enumerate() {
-            if it.node != number || it.served_at.is_none() || it.lifetime.is_open() {
+            if it.node != number || it.serves_since.is_none() || it.lifetime.is_open() {
                 continue;
             }
 
@@ -164,7 +194,7 @@ fn tasks(history: &History, report: &mut Report) {
         for task in &history.tasks {
             let instance = &history.instances[task.instance];
             let Some((at, End::Moved | End::Left)) = instance.end else { continue };
-            if instance.node == number && instance.served_at.is_some() && task.span.to >= at.saturating_sub(GRACE) {
+            if instance.node == number && instance.serves_since.is_some() && task.span.to >= at.saturating_sub(GRACE) {
                 let describe = || format!("one of {}, {}", history.name_of(task.instance), task.span);
                 cases.push(task.span.is_open().then(describe));
             }

@@ -47,7 +47,7 @@ pub(super) fn judge(history: &History, report: &mut Report) {
 
     (0..rested).for_each(|position| replay.note(position));
     for (instance, it) in history.instances.iter().enumerate() {
-        if it.served_at.is_some() && it.lifetime.from <= history.rested_at && history.rested_at < it.lifetime.to {
+        if it.serves_since.is_some() && it.lifetime.from <= history.rested_at && history.rested_at < it.lifetime.to {
             replay.timers_at_rest(instance);
             replay.watches_at_rest(instance);
             replay.subscriptions_at_rest(instance);
@@ -157,7 +157,7 @@ impl Replay<'_> {
             };
             let missed = watch.instances(history).find(|(number, it)| {
                 let Some((at, End::Removed | End::Finished | End::Failed)) = it.end else { return false };
-                it.served_at.is_some()
+                it.serves_since.is_some()
                     && span.contains(at)
                     && span.contains(it.lifetime.to)
                     && is_alone(*number, it.lifetime.to)
@@ -201,8 +201,9 @@ impl Replay<'_> {
         let mut publishers = history.instances_of(child);
         let is_beginning = !has_events
             && (may_inherit
-                || publishers
-                    .any(|(_, it)| Span { to: it.served_at.unwrap_or(it.lifetime.to), ..it.lifetime }.overlaps(began)));
+                || publishers.any(|(_, it)| {
+                    Span { to: it.serves_since.unwrap_or(it.lifetime.to), ..it.lifetime }.overlaps(began)
+                }));
 
         let since = subscription.last_event_at;
         let is_allowed =
@@ -220,7 +221,8 @@ impl Replay<'_> {
             // The events of a successor that does not serve yet may be replaced.
             let is_due = |note: &&Note| {
                 let publisher = &history.instances[note.instance];
-                let serves = publisher.served_at.is_some_and(|at| at <= note.at)
+                let serves = publisher.serves_since.is_some()
+                    && publisher.served_at.is_some_and(|at| at <= note.at)
                     && publisher.end.is_none_or(|(at, _)| note.at < at);
                 let span = Span { from: subscription.since, to: history.rested_at.saturating_sub(DELIVERY) };
                 note.what == What::Publishes && publisher.child == *child && serves && span.contains(note.at)

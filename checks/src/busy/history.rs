@@ -34,6 +34,7 @@ pub struct History {
     pub delays: Vec<Span>,
     /// Longer cuts, each until the cluster has recovered.
     pub partitions: Vec<Span>,
+    pub outage: Option<Outage>,
     /// When all work was done, before the last nodes left.
     pub rested_at: Time,
     /// The bytes that a link carries in a second, if links are slow.
@@ -90,9 +91,21 @@ impl fmt::Display for Span {
     }
 }
 
+/// A time in which callbacks of successors fail or hang, on the nodes that it strikes.
+#[derive(Clone, Debug)]
+pub struct Outage {
+    pub span: Span,
+    /// When the outage, the operator's acts and the children's long callbacks were all over.
+    pub calm_since: Time,
+}
+
 #[derive(Clone, Debug, Default)]
 pub struct Child {
     pub name: String,
+    pub hub: usize,
+    pub kind: &'static str,
+    /// The name of the node that runs the child in a whole and healthy cluster. Only known in a run with an outage.
+    pub home: String,
     /// Whether the child gives a state, and its hub has handover.
     pub hands_over: bool,
     /// How long a move waits for deferred replies. Only a hub with handover waits.
@@ -107,6 +120,29 @@ pub struct Node {
     /// The node's metrics, at its end or at the end of the run.
     pub counted: Losses,
     pub leave: Option<Leave>,
+    pub drains: Vec<Span>,
+    /// Whether the outage concerns this node.
+    pub is_struck: bool,
+    /// Whether the node's release cannot read the arguments of any child.
+    pub rejects_arguments: bool,
+    /// Each change of a hub's readiness. Only in a run with an outage.
+    pub probes: Vec<Probe>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Probe {
+    pub at: Time,
+    pub hub: usize,
+    pub readiness: Readiness,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readiness {
+    Ready,
+    /// The node awaits the proof that it can run the children, or they have failed there.
+    Unproven,
+    /// The node joins, leaves or is locked.
+    Absent,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -136,7 +172,7 @@ impl Leave {
     }
 }
 
-/// One value of a child's type. A successor that is built again is a further instance.
+/// One value of a child's type.
 #[derive(Clone, Debug)]
 pub struct Instance {
     pub child: usize,
@@ -144,6 +180,8 @@ pub struct Instance {
     pub lifetime: Span,
     /// When `begin_serving` was first called.
     pub served_at: Option<Time>,
+    /// When that call returned without a failure, which completes a move.
+    pub serves_since: Option<Time>,
     /// When the instance learnt of its end.
     pub end: Option<(Time, End)>,
     /// The state as it is now.
@@ -173,8 +211,17 @@ pub enum End {
     Failed,
     /// It failed before its first `begin_serving` returned.
     FailedToStart,
+    /// Its `begin_serving` failed after an aborted move, and its state was still to be had.
+    FailedToResume,
     /// It was dropped without a call of `stop`.
     Killed,
+}
+
+impl End {
+    /// Whether the child's state ends with the instance by right.
+    pub(super) fn is_own(self) -> bool {
+        matches!(self, Self::Removed | Self::Finished | Self::Failed | Self::FailedToStart)
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -244,6 +291,8 @@ pub struct Request {
     pub answer: Answer,
     /// When a handler began with the message.
     pub handled_at: Vec<Time>,
+    /// The callback that handled the message.
+    pub handler: Option<usize>,
     /// From `reply_later` until the responder was used or dropped.
     pub deferred: Option<Span>,
 }
@@ -381,11 +430,7 @@ impl History {
     /// From `from` until an instance of the child that is newer than `after` serves, and all nodes know that.
     pub(super) fn absence(&self, child: usize, from: Time, after: Time) -> Span {
         let newer = self.instances_of(child).filter(|(_, it)| it.lifetime.from > after);
-        let serving = newer.filter_map(|(instance, _)| {
-            let mut callbacks = self.callbacks.iter();
-            let first = callbacks.find(|it| it.instance == instance && it.occasion == Occasion::Serve)?;
-            Some(first.span.to).filter(|at| *at >= from)
-        });
+        let serving = newer.filter_map(|(_, it)| it.serves_since).filter(|at| *at >= from);
         Span { from, to: serving.min().unwrap_or(Time::MAX).saturating_add(NEWS) }
     }
 
@@ -407,6 +452,7 @@ impl History {
     pub(super) fn is_interrupted(&self, child: usize, span: Span) -> bool {
         let has_ended = self.instances_of(child).any(|(_, it)| match it.end {
             None | Some((_, End::Moved | End::Replaced)) => false,
+            Some(_) if self.is_abandoned(it) => false,
             Some((at, _)) => {
                 let absence = self.absence(child, at, it.lifetime.from);
                 Span { to: absence.to.max(it.lifetime.to), ..absence }.overlaps(span)
@@ -417,7 +463,34 @@ impl History {
 
     /// Whether the instance's last state has not reached a successor that served.
     pub(super) fn has_lost_state(&self, instance: &Instance) -> bool {
-        let mut successors = self.instances.iter().filter(|it| it.served_at.is_some());
-        instance.served_at.is_some() && !successors.any(|it| it.adopted.is_some() && it.adopted == instance.state)
+        instance.serves_since.is_some() && self.continued_at(instance).is_none()
+    }
+
+    /// When a successor began to serve with the instance's last state.
+    pub(super) fn continued_at(&self, instance: &Instance) -> Option<Time> {
+        let successors = self
+            .instances
+            .iter()
+            .filter(|it| it.adopted.is_some() && it.adopted == instance.state);
+        successors.filter_map(|it| it.serves_since).min()
+    }
+
+    /// The instances whose states had to reach a successor, each with the time until the child served again.
+    pub(super) fn moved_states(&self) -> impl Iterator<Item = (usize, Span)> {
+        self.instances.iter().enumerate().filter_map(|(number, instance)| {
+            let (at, end) = instance.end?;
+            // The next `start` makes a state again that nothing has gone into.
+            let is_fresh = instance.state.is_none_or(|state| state.messages == 0);
+            if end.is_own() || !self.children[instance.child].hands_over || instance.serves_since.is_none() || is_fresh
+            {
+                return None;
+            }
+
+            let moving = self.absence(instance.child, at, instance.lifetime.from);
+            // In a hot swap, the successor serves before its predecessor ends.
+            let to = self.continued_at(instance).map_or(moving.to, |it| it + NEWS);
+            let moving = Span { to: to.max(instance.lifetime.to), ..moving };
+            (!self.may_be_removed(instance.child, moving)).then_some((number, moving))
+        })
     }
 }

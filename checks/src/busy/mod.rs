@@ -1,4 +1,4 @@
-//! Three checks of children that work long, and send from their own callbacks. Only for this project's simulations.
+//! Four checks of children that work long, and send from their own callbacks. Only for this project's simulations.
 //!
 //! The children and their operator fill in a [`History`], which [`judge`] reads after the run. Unlike a
 //! [`Checker`](crate::Checker), these checks need times, and they look at all children at once.
@@ -8,6 +8,10 @@
 mod accounted;
 mod belongings;
 mod history;
+mod outages;
+mod pauses;
+mod readiness;
+mod successors;
 mod truthful;
 mod unblocked;
 
@@ -25,6 +29,8 @@ pub enum Promise {
     Unblocked,
     /// Nothing is reported that did not happen.
     Truthful,
+    /// An outage of successors costs no state, disturbs few children, and leaves no trace.
+    Harmless,
 }
 
 /// The sort of case that a check judges.
@@ -42,6 +48,12 @@ pub enum Subject {
     Leaves,
     Requests,
     Idleness,
+    Order,
+    Successors,
+    Readiness,
+    Pauses,
+    Tries,
+    Places,
 }
 
 /// A promise, applied to one subject.
@@ -52,11 +64,13 @@ impl Topic {
     /// All topics that [`judge`] judges.
     pub const ALL: &'static [Topic] = {
         use Promise::*;
-        use Subject::*;
+        use Subject::{Readiness, *};
         &[
             Topic(Accounted, Messages),
             Topic(Accounted, Casts),
+            Topic(Accounted, Order),
             Topic(Accounted, States),
+            Topic(Accounted, Leaves),
             Topic(Accounted, Callbacks),
             Topic(Accounted, Tasks),
             Topic(Accounted, Timers),
@@ -69,6 +83,14 @@ impl Topic {
             Topic(Truthful, Subscriptions),
             Topic(Truthful, Leaves),
             Topic(Truthful, Idleness),
+            Topic(Truthful, Successors),
+            Topic(Truthful, Readiness),
+            Topic(Harmless, States),
+            Topic(Harmless, Pauses),
+            Topic(Harmless, Tries),
+            Topic(Harmless, Leaves),
+            Topic(Harmless, Readiness),
+            Topic(Harmless, Places),
         ]
     };
 }
@@ -119,5 +141,7 @@ pub fn judge(history: &History) -> Report {
     unblocked::judge(history, &mut report);
     truthful::judge(history, &mut report);
     belongings::judge(history, &mut report);
+    outages::judge(history, &mut report);
+    readiness::judge(history, &mut report);
     report
 }

@@ -14,6 +14,7 @@ const SUCCESSOR_AWAITED: Duration = Duration::from_secs(29);
 pub(super) fn judge(history: &History, report: &mut Report) {
     failed_leaves(history, report);
     idle_children(history, report);
+    successors(history, report);
 }
 
 /// A leave that has ended in time, and has lost nothing, succeeds.
@@ -31,10 +32,42 @@ fn failed_leaves(history: &History, report: &mut Report) {
             let has_lost_state = history.children[it.child].hands_over && history.has_lost_state(it);
             has_lost_state || !it.has_stopped || matches!(it.end, Some((_, End::Left)))
         });
+        let leaves_state_behind = history.moved_states().any(|(number, moving)| {
+            let instance = &history.instances[number];
+            let is_delivered = history.continued_at(instance).is_some_and(|at| at <= leave.span.to);
+            moving.overlaps(leave.span) && !is_delivered
+        });
         let has_lost_cast = history.requests.iter().any(|it| it.is_cast() && it.queued().is_open());
-        let holds = leave.has_succeeded || has_lost_instance || has_lost_cast;
+        let holds = leave.has_succeeded || has_lost_instance || leaves_state_behind || has_lost_cast;
         report.check(Topic(Promise::Truthful, Subject::Leaves), holds, || {
             format!("a leave fails without a loss: that of {}, {:?}", history.nodes[node].name, leave.account)
+        });
+    }
+}
+
+/// A successor handles nothing until its `begin_serving` has succeeded, and only then its events reach a subscriber.
+fn successors(history: &History, report: &mut Report) {
+    let topic = Topic(Promise::Truthful, Subject::Successors);
+    let is_early = |number: usize, at: Time| {
+        let instance = &history.instances[number];
+        instance.adopted.is_some() && instance.serves_since.is_none_or(|since| at < since)
+    };
+
+    for callback in history
+        .callbacks
+        .iter()
+        .filter(|it| matches!(it.occasion, Occasion::Message | Occasion::Event))
+    {
+        report.check(topic, !is_early(callback.instance, callback.span.from), || {
+            format!("a successor works before it serves: {}, {}", history.name_of(callback.instance), callback.span)
+        });
+    }
+
+    for note in &history.notes {
+        let What::Receives { event, .. } = note.what else { continue };
+        let publisher = history.notes[event].instance;
+        report.check(topic, !is_early(publisher, note.at), || {
+            format!("an event arrives before its publisher serves: {} at {:.2?}", history.name_of(publisher), note.at)
         });
     }
 }
@@ -47,7 +80,7 @@ fn idle_children(history: &History, report: &mut Report) {
             .removals
             .iter()
             .any(|(child, span)| *child == instance.child && span.widened(NEWS).overlaps(instance.lifetime));
-        if is_requested || instance.served_at.is_none() || history.is_partitioned(instance.lifetime) {
+        if is_requested || instance.serves_since.is_none() || history.is_partitioned(instance.lifetime) {
             continue;
         }
 
@@ -97,7 +130,9 @@ pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, 
     let span = Span { from: watch.since, to: at };
     let has_ended = |ends: &[End]| {
         let mut instances = watch.instances(history);
-        instances.any(|(_, it)| it.end.is_some_and(|(then, end)| then <= at && ends.contains(&end)))
+        instances.any(|(_, it)| {
+            it.end.is_some_and(|(then, end)| then <= at && ends.contains(&end)) && !history.is_abandoned(it)
+        })
     };
 
     // Only an instance that has lived through a partition may have noticed it.
@@ -112,7 +147,7 @@ pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, 
     match reason {
         Reason::Removed | Reason::Unknown => is_removed,
         Reason::Finished => has_ended(&[End::Finished]),
-        Reason::Failed => has_ended(&[End::Failed, End::FailedToStart]),
+        Reason::Failed => has_ended(&[End::Failed, End::FailedToStart, End::FailedToResume]),
         Reason::Left => is_forced || has_ended(&[End::Left]),
         // A node that cannot learn the reason in time reports any end so.
         Reason::Lost => is_forced || is_removed || has_ended(&[End::Left, End::Finished, End::Failed]),
@@ -127,7 +162,7 @@ pub(super) fn allows_gap(history: &History, subscriber: &Instance, child: usize,
     }
 
     let publisher_causes_gap = history.instances_of(child).any(|(number, it)| {
-        let Some((ended_at, _)) = it.end else { return false };
+        let Some((ended_at, _)) = it.end.filter(|_| !history.is_abandoned(it)) else { return false };
         let absence = history.absence(child, ended_at, it.lifetime.from);
         let notes = history.notes.iter().filter(|note| note.instance == number);
         let mut after_snapshot = notes.rev().take_while(|note| note.what != What::Packs);
@@ -141,18 +176,11 @@ pub(super) fn allows_gap(history: &History, subscriber: &Instance, child: usize,
     let begins_afresh = history.instances_of(child).any(|(_, it)| {
         let just_before = it.lifetime.from.saturating_sub(Duration::from_nanos(1));
         let starting = history.absence(child, it.lifetime.from, just_before);
-        it.adopted.is_none() && it.lifetime.widened(NEWS).overlaps(span) && starting.overlaps(span)
+        let is_afresh = it.adopted.is_none() && !history.is_abandoned(it);
+        is_afresh && it.lifetime.widened(NEWS).overlaps(span) && starting.overlaps(span)
     });
 
-    publisher_causes_gap || begins_afresh || has_missed_events(history, subscriber, span)
-}
-
-/// Whether the subscriber's own moves have outlasted the events of `span`.
-fn has_missed_events(history: &History, subscriber: &Instance, span: Span) -> bool {
-    history.notes.iter().any(|note| {
-        let What::Adopts { snapshot } = note.what else { return false };
-        let instance = &history.instances[note.instance];
-        let moving = Span { from: history.notes[snapshot].at, to: instance.served_at.unwrap_or(note.at) };
-        instance.child == subscriber.child && moving.length() >= EVENTS_KEPT && moving.overlaps(span)
-    })
+    let is_publisher_away = history.pauses_long(child, SUCCESSOR_AWAITED, span);
+    let has_missed_events = history.pauses_long(subscriber.child, EVENTS_KEPT, span);
+    publisher_causes_gap || begins_afresh || is_publisher_away || has_missed_events
 }

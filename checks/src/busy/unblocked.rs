@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::history::*;
+use super::successors::BACK_OFF;
 use super::{Promise, Report, Subject, Topic};
 
 const LEAVES: Topic = Topic(Promise::Unblocked, Subject::Leaves);
@@ -12,8 +13,6 @@ const REQUESTS: Topic = Topic(Promise::Unblocked, Subject::Requests);
 const PROTOCOL: Duration = Duration::from_millis(1_500);
 /// A leaving node waits this long for the answers to the messages that it has sent.
 const ANSWERS: Duration = Duration::from_secs(5);
-/// How long a node may back off after a child has made its move fail.
-const BACK_OFF: Duration = Duration::from_secs(30);
 /// A move fails if a state's transfer and `accept_handover` take this long. The callback may still end before it is cut.
 const STATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A callback that has waited no longer than this for an answer is at work.
@@ -39,14 +38,16 @@ fn transfers(history: &History, span: Span) -> Duration {
     Duration::from_millis(sending) + history.delays.iter().map(|it| it.within(span)).sum::<Duration>()
 }
 
-/// Whether the child has made a move of its own fail, so that its node backs off during `span`.
+/// Whether an outage or the child itself has made a move fail, so that its node backs off during `span`.
 fn is_hindered(history: &History, child: usize, span: Span) -> bool {
-    history.callbacks_of(child).any(|(_, it)| {
-        let is_of_move = matches!(it.occasion, Occasion::Start | Occasion::Accept | Occasion::Prepare);
-        let is_late = it.is_cut || it.occasion == Occasion::Accept && it.span.length() + ROUND_TRIP >= STATE_TIMEOUT;
-        let has_failed = it.has_failed && it.occasion != Occasion::Message || is_late && is_of_move;
-        has_failed && Span { from: it.span.to, to: it.span.to.saturating_add(BACK_OFF) }.overlaps(span)
-    })
+    history.is_in_outage(span)
+        || history.callbacks_of(child).any(|(_, it)| {
+            let is_of_move = matches!(it.occasion, Occasion::Start | Occasion::Accept | Occasion::Prepare);
+            let is_late =
+                it.is_cut || it.occasion == Occasion::Accept && it.span.length() + ROUND_TRIP >= STATE_TIMEOUT;
+            let has_failed = it.has_failed && it.occasion != Occasion::Message || is_late && is_of_move;
+            has_failed && Span { from: it.span.to, to: it.span.to.saturating_add(BACK_OFF) }.overlaps(span)
+        })
 }
 
 fn judge_leave(history: &History, node: usize, leave: &Leave, report: &mut Report) {
@@ -160,6 +161,7 @@ fn has_cause(history: &History, request: &Request) -> bool {
                 .deferred
                 .is_some_and(|it| it.length() >= history.children[request.targets[0]].grace)
                 || history.is_interrupted(request.targets[0], span)
+                || history.waits(request.targets[0]).iter().any(|it| it.overlaps(span))
                 || leaves.any(|leave| is_forced(leave) && leave.span.widened(NEWS).overlaps(span))
         }
     }
@@ -179,12 +181,13 @@ fn is_crowded(history: &History, child: usize, span: Span) -> bool {
 
 /// The longest time in which no child did anything that the request needs.
 fn longest_stall(history: &History, number: usize, span: Span) -> Duration {
+    let waits = Vec::from_iter((0..history.children.len()).map(|child| history.waits(child)));
     let mut longest = Duration::ZERO;
     let mut stalled_since = span.from;
     let mut at = span.from;
     while at < span.to {
         let step = Span { from: at, to: at + STEP };
-        if awaits_work(history, at, &mut vec![number]) {
+        if awaits_work(history, &waits, at, &mut vec![number]) {
             stalled_since = step.to;
         }
 
@@ -194,11 +197,21 @@ fn longest_stall(history: &History, number: usize, span: Span) -> Duration {
     longest
 }
 
-/// Whether the last request of `chain` waits for a child that works, or that waits for such a child in turn.
-fn awaits_work(history: &History, at: Time, chain: &mut Vec<usize>) -> bool {
+/// Whether the last request of `chain` waits for a child that works or whose state waits, or that waits for such a child
+/// in turn.
+fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec<usize>) -> bool {
     let request = &history.requests[chain[chain.len() - 1]];
     let holds_up_reader = |it: &Callback| Some(it.instance) == request.reader && it.span.contains(at);
     if request.deferred.is_some_and(|it| it.contains(at)) || history.callbacks.iter().any(holds_up_reader) {
+        return true;
+    }
+
+    if request
+        .targets
+        .iter()
+        .flat_map(|child| &waits[*child])
+        .any(|it| it.contains(at))
+    {
         return true;
     }
 
@@ -217,7 +230,7 @@ fn awaits_work(history: &History, at: Time, chain: &mut Vec<usize>) -> bool {
         }
 
         chain.push(next);
-        let is_needed = at < history.requests[next].span.from + ROUND_TRIP || awaits_work(history, at, chain);
+        let is_needed = at < history.requests[next].span.from + ROUND_TRIP || awaits_work(history, waits, at, chain);
         chain.pop();
         is_needed
     })

@@ -12,6 +12,7 @@ use process_hub::{EndReason, Restart, ServeCause, StopReason};
 use process_hub_checks::busy::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};
 use serde::{Deserialize, Serialize};
 
+use super::outage::{Arguments, Manner, Step};
 use super::plan::{Deed, Dice, Plan};
 use super::record::{OnDrop, Record};
 use super::requests::Sender;
@@ -82,6 +83,8 @@ pub(super) struct Busy<const KIND: u8> {
     publishers: BTreeSet<usize>,
     publishes_steadily: bool,
     has_served: bool,
+    /// Whether the instance has given a snapshot, and has not resumed since.
+    has_packed: bool,
     _lifetime: OnDrop,
 }
 
@@ -102,11 +105,11 @@ macro_rules! child {
     ($kind:ident, $name:literal, $($more:tt)*) => {
         impl Child for $kind {
             const KIND: &'static str = $name;
-            type Args = usize;
+            type Args = Arguments;
             type Message = Message;
             type Reply = Option<usize>;
 
-            async fn start(child: usize, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+            async fn start(Arguments(child): Arguments, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
                 Self::begin(child, ctx).await
             }
 
@@ -138,7 +141,7 @@ macro_rules! handover {
         }
 
         async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
-            self.adopt(state.read()?, ctx).await
+            self.adopt(state, ctx).await
         }
     };
 }
@@ -166,6 +169,7 @@ where
             node,
             lifetime,
             served_at: None,
+            serves_since: None,
             end: None,
             state: None,
             adopted: None,
@@ -195,6 +199,7 @@ where
             publishers: BTreeSet::new(),
             publishes_steadily: false,
             has_served: false,
+            has_packed: false,
             _lifetime: lifetime,
         };
 
@@ -228,12 +233,21 @@ where
         let instance = self.instance;
         let now = self.sender.record.now();
         self.change(|it| {
+            // A node tries again to resume an instance whose state it has not got.
+            if it.end.take_if(|(_, end)| *end == End::FailedToResume).is_some() {
+                it.has_stopped = false;
+            }
+
             it.served_at.get_or_insert(now);
             it.state = Some(Version { instance, messages: it.state.map_or(0, |state| state.messages) });
         });
 
-        _ = self.turn(Occasion::Serve, None, None, ctx).await;
-        self.has_served = true;
+        if self.turn(Occasion::Serve, None, None, ctx).await.is_ok() {
+            let now = self.sender.record.now();
+            self.change(|it| _ = it.serves_since.get_or_insert(now));
+            self.has_served = true;
+            self.has_packed = false;
+        }
     }
 
     async fn receive(&mut self, message: Message, ctx: &mut Context<Self>) -> Option<usize> {
@@ -245,6 +259,9 @@ where
             Message::Job(job) => {
                 let request = job.request;
                 record.lock().history.requests[request].handled_at.push(record.now());
+                let handler = record.lock().history.callbacks.len();
+                record.lock().history.requests[request].handler = Some(handler);
+
                 _ = self.turn(Occasion::Message, Some(job.dice), Some(job), ctx).await;
                 return Some(request);
             }
@@ -298,13 +315,18 @@ where
         };
 
         let note = self.note(What::Packs);
+        self.has_packed = true;
         State::of(&Snapshot { instance, messages, note, publishers: self.publishers.clone() }).map(Some)
     }
 
-    async fn adopt(&mut self, snapshot: Snapshot, ctx: &mut Context<Self>) -> Result<(), ChildError> {
-        self.turn(Occasion::Accept, None, None, ctx).await?;
+    async fn adopt(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
+        let accepted = self.turn(Occasion::Accept, None, None, ctx).await;
+        if accepted.is_err() && self.strike(Occasion::Accept) == Some(Manner::Undecodable) {
+            state.read::<bool>()?;
+        }
+        accepted?;
 
-        let Snapshot { instance, messages, note, publishers } = snapshot;
+        let Snapshot { instance, messages, note, publishers } = state.read()?;
         self.publishers = publishers;
         self.note(What::Adopts { snapshot: note });
         self.change(|it| {
@@ -360,11 +382,47 @@ where
             if occasion == Occasion::Serve {
                 self.subscribe_again(ctx).await;
             }
-            let ending = self.do_deeds(turn, ctx).await;
+            let ending = self.do_deeds(turn, ctx).await.filter(|deed| self.may_end(occasion, *deed));
+            let ending = match ending {
+                Some(deed) => Some(deed),
+                None => self.meet_outage(occasion, ctx).await,
+            };
 
             self.sender.record.lock().history.callbacks[callback].is_cut = false;
             self.conclude(turn, ending, ctx)
         })
+    }
+
+    /// How the outage strikes this callback now. It spares a start and a restart, which are a matter of supervision.
+    fn strike(&self, occasion: Occasion) -> Option<Manner> {
+        let step = match occasion {
+            Occasion::Start => Step::Start,
+            Occasion::Accept => Step::Accept,
+            Occasion::Serve if self.has_served => Step::Resume,
+            Occasion::Serve => Step::Serve,
+            _ => return None,
+        };
+
+        let outage = self.sender.plan.outage.as_ref()?;
+        let now = self.sender.record.now();
+        let history = &self.sender.record.lock().history;
+        let is_under_way = history.outage.as_ref().is_some_and(|it| it.span.is_open());
+        let is_struck = history.nodes[history.instances[self.instance].node].is_struck
+            && outage.children.contains(&self.child)
+            && outage.steps.contains(&step);
+        (is_under_way && is_struck && history.predecessor(self.child, now).is_some()).then_some(outage.manner)
+    }
+
+    /// Hangs until the outage is over, or returns the deed that ends the callback.
+    async fn meet_outage(&mut self, occasion: Occasion, ctx: &mut Context<Self>) -> Option<Deed> {
+        loop {
+            match self.strike(occasion)? {
+                Manner::Hang => ctx.sleep(Duration::from_millis(500)).await,
+                // A panic takes the only copy of a state along, as it does in any handler.
+                Manner::Panic if !self.has_served || self.has_packed => return Some(Deed::Panic),
+                _ => return Some(Deed::Fail),
+            }
+        }
     }
 
     /// A closure cannot move. The publisher's hub may open later than this one.
@@ -376,6 +434,11 @@ where
             self.subscribe(publisher, ctx);
         }
     }
+}
+
+/// Whether a callback of this occasion can end its instance through the context.
+fn serves(occasion: Occasion) -> bool {
+    matches!(occasion, Occasion::Serve | Occasion::Message | Occasion::Event)
 }
 
 /// The deeds.
@@ -596,41 +659,46 @@ where
         }
     }
 
+    fn may_end(&self, occasion: Occasion, deed: Deed) -> bool {
+        let has_effect = occasion != Occasion::Stop && (deed != Deed::Finish || serves(occasion));
+        has_effect && self.may_fail()
+    }
+
     /// Ends a callback with the deed `Finish`, `Fail` or `Panic`.
     fn conclude(&mut self, turn: &Turn, ending: Option<Deed>, ctx: &mut Context<Self>) -> Result<(), ChildError> {
-        let serves = matches!(turn.occasion, Occasion::Serve | Occasion::Message | Occasion::Event);
-        let Some(deed) = ending.filter(|_| turn.occasion != Occasion::Stop) else { return Ok(()) };
-        if deed == Deed::Finish && !serves || !self.may_fail() {
-            return Ok(());
-        }
-
+        let Some(deed) = ending else { return Ok(()) };
         let record = &self.sender.record;
         record.lock().history.callbacks[turn.callback].has_failed = true;
         if deed == Deed::Fail && matches!(turn.occasion, Occasion::Prepare | Occasion::Accept) {
             return Err(ChildError::new("refused"));
         }
 
-        self.set_end(match deed {
+        let leaves_state = turn.occasion == Occasion::Serve && (deed == Deed::Fail || self.has_packed);
+        let end = match deed {
             Deed::Finish => End::Finished,
-            _ if self.has_served => End::Failed,
-            _ => End::FailedToStart,
-        });
+            _ if !self.has_served => End::FailedToStart,
+            _ if leaves_state => End::FailedToResume,
+            _ => End::Failed,
+        };
+        self.set_end(end);
         if deed == Deed::Finish && self.sender.plan.children[self.child].restart != Restart::Permanent {
             let now = record.now();
             record.add(|it| &mut it.removals, (self.child, process_hub_checks::busy::Span { from: now, to: now }));
         }
 
-        // A successor that is built again, and an instance that has panicked, get no `stop`.
         let needs_no_stop = deed == Deed::Panic || !self.has_served;
         self.change(|it| it.has_stopped |= needs_no_stop);
         match deed {
-            Deed::Finish => ctx.stop(),
-            Deed::Fail if serves => ctx.fail(ChildError::new("failed")),
-            Deed::Fail => return Err(ChildError::new("failed")),
+            Deed::Finish => {
+                ctx.stop();
+                return Ok(());
+            }
+            Deed::Fail if serves(turn.occasion) => ctx.fail(ChildError::new("failed")),
+            Deed::Fail => {}
             // Unlike `panic!`, this prints nothing.
             _ => std::panic::resume_unwind(Box::new("a drawn panic")),
         }
-        Ok(())
+        Err(ChildError::new("failed"))
     }
 
     /// Takes one from the run's allowance of failures, stops and moves by children.

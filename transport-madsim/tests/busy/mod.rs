@@ -1,11 +1,13 @@
 //! Busy children under an operator's planned acts. A seed draws a [`Plan`]: the cluster, the children, and the deeds of
-//! their callbacks. The children write a history, and `process_hub_checks::busy` judges it.
+//! their callbacks. Every third seed also draws an outage. The children write a history, and `process_hub_checks::busy` judges it.
 //!
 //! `SIM_TRACE=1` prints that history.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 mod child;
+mod incident;
 mod operator;
+mod outage;
 mod plan;
 mod record;
 mod requests;
@@ -26,6 +28,10 @@ async fn open_hubs(node: NodeHandle, plan: Arc<Plan>) -> Result<(), OpenHubError
 
         let mut config = HubConfig::new(name.parse().unwrap());
         config.migration = hub.migration.clone();
+        if plan.outage.as_ref().is_some_and(|outage| outage.has_lock()) {
+            config.set("partition", &format!("majority:{}", plan.nodes)).unwrap();
+        }
+
         let kinds = node.hub(config).child::<Keeper>().child::<Forgetter>().child::<Dozer>();
         kinds.resource(plan.clone()).start().await?;
     }
@@ -34,12 +40,23 @@ async fn open_hubs(node: NodeHandle, plan: Arc<Plan>) -> Result<(), OpenHubError
 
 fn simulation(plan: &Arc<Plan>) -> Simulation {
     let shared = plan.clone();
-    Simulation::service(move |node| open_hubs(node, shared.clone()))
-        .resources(|hub, machine| hub.resource(machine.shared::<Record>()))
+    let simulation = Simulation::service(move |node| open_hubs(node, shared.clone()))
+        .resources(|hub, machine| {
+            let record = machine.shared::<Record>();
+            outage::install_release(&record, machine.index());
+            hub.resource(record)
+        })
         .nodes(plan.nodes)
         .faults(Faults::none().between(plan.window.clone()))
         .disks(false)
-        .may_panic()
+        .may_panic();
+
+    // Shrinking could only leave clients out, and not the acts of an outage.
+    if plan.outage.is_some() {
+        simulation.shrink_runs(0)
+    } else {
+        simulation
+    }
 }
 
 async fn run(cluster: Arc<Cluster>, plan: Arc<Plan>) -> Report {

@@ -17,33 +17,25 @@ use super::record::Record;
 use super::requests::Sender;
 
 /// The clients that send at other times than those of the acts.
-const CLIENTS: usize = 4;
+pub(super) const CLIENTS: usize = 4;
 /// Longer than any timer or task, and than the delivery of an event or a report.
 const SILENCE: Duration = Duration::from_millis(3_500);
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-struct Operator<'a> {
-    cluster: &'a Cluster,
-    plan: &'a Arc<Plan>,
-    record: Arc<Record>,
+pub(super) struct Operator<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) plan: &'a Arc<Plan>,
+    pub(super) record: Arc<Record>,
     /// The machines that an act closes to children. One always stays open.
-    closed: RefCell<BTreeSet<usize>>,
+    pub(super) closed: RefCell<BTreeSet<usize>>,
 }
 
 pub(super) async fn run(cluster: &Cluster, plan: &Arc<Plan>) -> History {
     let operator = Operator { cluster, plan, record: cluster.shared(), closed: RefCell::default() };
-    operator.start_children().await;
-
-    operator.record.lock().is_busy = true;
-    if plan.begins_with_partition {
-        operator.during(|it| &mut it.partitions, operator.partition()).await;
+    match &plan.outage {
+        Some(outage) => operator.live_through(outage).await,
+        None => operator.do_acts().await,
     }
-
-    let episodes = (plan.acts.len() + CLIENTS) as u64;
-    cluster.workload(episodes, async |number| operator.episode(number).await).await;
-
-    operator.record.lock().is_busy = false;
-    operator.await_silence().await;
     operator.record.lock().history.rested_at = operator.record.now();
 
     if plan.finale == Finale::None {
@@ -74,7 +66,22 @@ async fn metrics(node: &NodeHandle) -> Losses {
 }
 
 impl Operator<'_> {
-    fn client(&self, machine: usize) -> Sender {
+    async fn do_acts(&self) {
+        self.start_children().await;
+
+        self.record.lock().is_busy = true;
+        if self.plan.begins_with_partition {
+            self.during(|it| &mut it.partitions, self.partition()).await;
+        }
+
+        let episodes = (self.plan.acts.len() + CLIENTS) as u64;
+        self.cluster.workload(episodes, async |number| self.episode(number).await).await;
+
+        self.record.lock().is_busy = false;
+        self.await_silence().await;
+    }
+
+    pub(super) fn client(&self, machine: usize) -> Sender {
         let node = self.cluster.node(machine);
         Sender {
             plan: self.plan.clone(),
@@ -92,13 +99,16 @@ impl Operator<'_> {
         self.client(dice.pick(&open))
     }
 
-    async fn start_children(&self) {
+    pub(super) async fn start_children(&self) {
         let usual_capacity = NodeOptions::new("any".parse().unwrap(), "any:1").mailbox_capacity;
         for (number, child) in self.plan.children.iter().enumerate() {
             let (capacity, idle_timeout) = with_kind!(child.kind, K => (K::MAILBOX_CAPACITY, K::IDLE_TIMEOUT));
             let has_grace = self.plan.hubs[child.hub].migration.hands_over();
             let row = Child {
                 name: child.id.to_string(),
+                hub: child.hub,
+                kind: with_kind!(child.kind, K => K::KIND),
+                home: String::new(),
                 hands_over: self.plan.hands_over(number),
                 grace: if has_grace { Keeper::REPLY_GRACE } else { Duration::ZERO },
                 mailbox_capacity: capacity.map_or(usual_capacity, |it| it as usize),
@@ -128,7 +138,7 @@ impl Operator<'_> {
             .await;
     }
 
-    async fn await_silence(&self) {
+    pub(super) async fn await_silence(&self) {
         let began = self.record.now();
         let is_silent = || {
             let history = &self.record.lock().history;
@@ -143,7 +153,7 @@ impl Operator<'_> {
                     .client(0)
                     .hub_of(child)
                     .and_then(|hub| hub.child(&self.plan.children[child].id).lookup()?.spec);
-                let serving = Vec::from_iter(instances.map(|it| it.served_at.is_some()));
+                let serving = Vec::from_iter(instances.map(|it| it.serves_since.is_some()));
                 is_declared.is_some() && serving != [true]
             };
             last.saturating_add(SILENCE) <= self.record.now() && !(0..self.plan.children.len()).any(is_pending)
@@ -157,7 +167,7 @@ impl Operator<'_> {
     }
 
     /// A client sends some jobs. In most episodes, an act begins while the children work on those.
-    async fn episode(&self, number: u64) {
+    pub(super) async fn episode(&self, number: u64) {
         let mut dice = Dice(self.plan.dice.0 ^ !number).fork();
         let act = self.plan.acts.get(self.position_of(number));
         let Some(&act) = act else { return self.send_jobs(dice).await };
@@ -188,7 +198,7 @@ impl Operator<'_> {
         order[number as usize]
     }
 
-    fn try_close(&self, machines: &[usize]) -> bool {
+    pub(super) fn try_close(&self, machines: &[usize]) -> bool {
         let mut closed = self.closed.borrow_mut();
         let is_free = machines.iter().all(|it| !closed.contains(it));
         let leaves_taker = closed.len() + machines.len() < self.plan.nodes;
@@ -198,7 +208,7 @@ impl Operator<'_> {
         is_free && leaves_taker
     }
 
-    async fn send_jobs(&self, mut dice: Dice) {
+    pub(super) async fn send_jobs(&self, mut dice: Dice) {
         let send_to = async |child, mut dice: Dice| {
             let client = self.any_client(&mut dice);
             if dice.one_in(2) {
@@ -248,14 +258,14 @@ impl Operator<'_> {
         }
     }
 
-    async fn during(&self, table: fn(&mut History) -> &mut Vec<Span>, act: impl Future<Output = ()>) {
+    pub(super) async fn during(&self, table: fn(&mut History) -> &mut Vec<Span>, act: impl Future<Output = ()>) {
         let row = self.record.add(table, self.record.since_now());
         act.await;
         table(&mut self.record.lock().history)[row].to = self.record.now();
     }
 
     /// Runs the procedure that follows SIGTERM, and ends the process.
-    async fn leave(&self, machine: usize, has_taker: bool, dice: &mut Dice) {
+    pub(super) async fn leave(&self, machine: usize, has_taker: bool, dice: &mut Dice) {
         let node = self.cluster.node(machine);
         let number = self.record.node(node.member());
         let timeout = dice.millis(&self.plan.leave_millis);
@@ -294,16 +304,28 @@ impl Operator<'_> {
 
     async fn drain(&self, act: Act, machine: usize, child: usize) {
         let client = self.client(machine);
-        let hub = client.hub_of(child).unwrap();
+        let node = self.record.node(client.node.member());
         if act == Act::Drain {
-            client.drain(child).await;
+            self.while_drained(&client, child, client.drain(child)).await;
         } else {
-            let node = self.record.node(hub.member());
             self.record.lock().may_drain.insert(node);
-            client.order_drain(child).await;
-            self.record.lock().may_drain.remove(&node);
+            let order = async {
+                client.order_drain(child).await;
+                self.record.lock().may_drain.remove(&node);
+            };
+            self.while_drained(&client, child, order).await;
         }
-        _ = hub.operator().undrain().await;
+    }
+
+    /// Records `drain` for the client's node, and then opens that node again in the hub of `child`.
+    pub(super) async fn while_drained(&self, client: &Sender, child: usize, drain: impl Future<Output = ()>) {
+        let node = self.record.node(client.node.member());
+        let from = self.record.now();
+        drain.await;
+
+        _ = client.hub_of(child).unwrap().operator().undrain().await;
+        let span = Span { from, to: self.record.now() };
+        self.record.lock().history.nodes[node].drains.push(span);
     }
 
     async fn cut(&self, machine: usize, span: Duration) {

@@ -8,6 +8,8 @@ use process_hub::{ChildId, Migration, Restart};
 use process_hub_checks::busy::Occasion;
 use serde::{Deserialize, Serialize};
 
+use super::outage::OutagePlan;
+
 pub(super) const HUBS: [&str; 2] = ["first", "second"];
 
 /// A generator that is small enough to travel in a message. So a message decides its handler's deeds, wherever and
@@ -42,7 +44,7 @@ impl Dice {
     }
 
     /// Between one and `most` of the items, possibly with repeats.
-    fn some<T: Clone>(&mut self, most: usize, items: &[T]) -> Vec<T> {
+    pub(super) fn some<T: Clone>(&mut self, most: usize, items: &[T]) -> Vec<T> {
         (0..=self.below(most)).map(|_| self.pick(items)).collect()
     }
 }
@@ -178,17 +180,20 @@ pub(super) struct Plan {
     pub(super) window: Range<Duration>,
     pub(super) leave_millis: Vec<u64>,
     pub(super) finale: Finale,
+    /// If there is one, it has acts of its own.
+    pub(super) outage: Option<OutagePlan>,
 }
 
 impl Plan {
     pub(super) fn draw(seed: u64) -> Self {
         let dice = &mut Dice(seed);
+        let has_outage = seed.is_multiple_of(3);
         let hub_count = dice.pick(&[1, 1, 2]);
 
         // Each oddity excuses some gaps, ends and losses. So half of the seeds have only the usual sort of child.
         let is_usual = dice.one_in(2);
         let hubs = (0..hub_count).map(|hub| draw_hub(hub, is_usual, dice)).collect();
-        let child_count = dice.pick(&[2, 2, 3, 4, 6]);
+        let child_count = dice.pick(if has_outage { &[4, 6, 6, 8, 12] } else { &[2, 2, 3, 4, 6] });
         let children = (0..child_count)
             .map(|child| draw_child(child, hub_count, is_usual, dice))
             .collect();
@@ -203,7 +208,7 @@ impl Plan {
             [vec![dice.pick(&[Restart, Restart, Migrate])], dice.some(3, &all)].concat()
         };
 
-        Self {
+        let plan = Self {
             dice: dice.fork(),
             nodes: dice.pick(&[2, 3, 3]),
             hubs,
@@ -219,6 +224,44 @@ impl Plan {
             window: Duration::from_millis(200)..dice.millis(&[1_000, 4_000, 8_000]),
             leave_millis: dice.some(2, &[2_000, 6_000, 15_000, 15_000, 30_000]),
             finale: dice.pick(&[Finale::None, Finale::NodesLeaveInTurn, Finale::NodesLeaveTogether]),
+            outage: None,
+        };
+        if has_outage { plan.with_outage(dice) } else { plan }
+    }
+
+    fn with_outage(mut self, dice: &mut Dice) -> Self {
+        let outage = OutagePlan::draw(self.children.len(), dice);
+
+        // A pin would hide where consistent hashing puts a child.
+        self.deeds.retain(|deed| *deed != Deed::Migrate);
+        for habit in self.habits.values_mut() {
+            habit.deeds.clone_from(&self.deeds);
+        }
+
+        // Successors that move together greet each other.
+        if dice.one_in(2) {
+            let work_millis = vec![5, 400];
+            let habit = self
+                .habits
+                .entry(Occasion::Serve)
+                .or_insert(Habit { deeds: Vec::new(), work_millis });
+            habit
+                .deeds
+                .extend([Deed::Call, Deed::ConfirmedCast, Deed::ConfirmedCast, Deed::PlainCast]);
+        }
+
+        // The requests of a run are limited, and some must be left for the end of the outage.
+        Self {
+            nodes: outage.nodes,
+            hops: self.hops.min(3),
+            burst: self.burst.min(12),
+            padding: 0,
+            bandwidth: None,
+            begins_with_partition: false,
+            acts: Vec::new(),
+            finale: Finale::None,
+            outage: Some(outage),
+            ..self
         }
     }
 

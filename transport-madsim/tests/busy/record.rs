@@ -26,6 +26,10 @@ pub(super) struct Tables {
     pub(super) refusing: BTreeSet<usize>,
     /// The nodes that a child may drain.
     pub(super) may_drain: BTreeSet<usize>,
+    /// The names of the nodes that the outage strikes. A running node keeps the lot that it had at its start.
+    pub(super) struck: BTreeSet<String>,
+    /// Whether those nodes cannot read the children's arguments.
+    pub(super) strikes_arguments: bool,
     pub(super) failures: u32,
     pub(super) timers: u64,
     members: Vec<Member>,
@@ -74,10 +78,14 @@ impl Record {
         let mut tables = self.lock();
         tables.members.iter().position(|it| it == member).unwrap_or_else(|| {
             tables.members.push(member.clone());
+
+            let name = member.node.to_string();
+            let is_struck = tables.struck.contains(&name);
+            let rejects_arguments = is_struck && tables.strikes_arguments;
             tables
                 .history
                 .nodes
-                .push(Node { name: member.node.to_string(), ..Node::default() });
+                .push(Node { name, is_struck, rejects_arguments, ..Node::default() });
             tables.members.len() - 1
         })
     }
@@ -112,6 +120,7 @@ pub(super) fn story(history: &History) -> String {
 
     let mut lines = [
         rows(&history.nodes, |it| it.leave.as_ref().map_or(history.rested_at, |leave| leave.span.from)),
+        rows(history.outage.as_slice(), |it| it.span.from),
         rows(&history.instances, |it| it.lifetime.from),
         rows(&history.callbacks, |it| it.span.from),
         rows(&history.requests, |it| it.span.from),

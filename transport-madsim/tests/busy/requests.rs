@@ -10,6 +10,7 @@ use process_hub::{
 use process_hub_checks::busy::{Answer, Request, Verb};
 
 use super::child::{Job, Message, with_kind};
+use super::outage::Arguments;
 use super::plan::{Dice, HUBS, Plan};
 use super::record::Record;
 
@@ -52,6 +53,7 @@ impl Sender {
             span: self.record.since_now(),
             answer: Answer::None,
             handled_at: Vec::new(),
+            handler: None,
             deferred: None,
         };
         let number = self.record.add(|it| &mut it.requests, request);
@@ -121,7 +123,7 @@ impl Sender {
 
         let get = async |_| {
             let got = with_kind!(plan.kind, K => {
-                let spec = ChildSpec::of::<K>(plan.id.as_str(), child).unwrap().restart(plan.restart);
+                let spec = ChildSpec::of::<K>(plan.id.as_str(), Arguments(child)).unwrap().restart(plan.restart);
                 hub.get_or_start_spec::<K>(spec, Duration::from_secs(5)).await.map(drop)
             });
             match got {

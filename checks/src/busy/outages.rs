@@ -1,0 +1,229 @@
+//! An outage of successors costs no state, disturbs few children, and leaves no trace.
+
+use std::time::Duration;
+
+use super::accounted::admitted;
+use super::history::*;
+use super::pauses::Pause;
+use super::{Promise, Report, Subject, Topic};
+
+const STATES: Topic = Topic(Promise::Harmless, Subject::States);
+const PAUSES: Topic = Topic(Promise::Harmless, Subject::Pauses);
+const TRIES: Topic = Topic(Promise::Harmless, Subject::Tries);
+const LEAVES: Topic = Topic(Promise::Harmless, Subject::Leaves);
+const PLACES: Topic = Topic(Promise::Harmless, Subject::Places);
+
+/// The time between two callbacks of a move: the nodes' own messages, and the wait for a hub that opens late.
+const HANDING_ON: Duration = Duration::from_secs(4);
+const MINUTE: Duration = Duration::from_secs(60);
+/// A back-off that doubles stays well below this many tries in a minute.
+const TRIES_IN_A_MINUTE: usize = 12;
+/// A leave needs this much, besides the children's own work, to try each other node.
+const TRYING_TAKERS: Duration = Duration::from_secs(8);
+
+pub(super) fn judge(history: &History, report: &mut Report) {
+    let Some(outage) = &history.outage else { return };
+    states(history, report);
+    pauses(history, report);
+    repeated_tries(history, report);
+    new_children(history, report);
+    other_takers(history, outage, report);
+    places(history, outage, report);
+}
+
+/// Only a leave that says so may lose a state. A metric is not enough, and a lock keeps each state that it has taken.
+fn states(history: &History, report: &mut Report) {
+    let mut allowed = Vec::from_iter(history.leaves().map(|(_, it)| (it.span, admitted(it, |it| it.states))));
+    for (number, moving) in history.moved_states() {
+        let instance = &history.instances[number];
+        if history.is_partitioned(moving) && !has_final_snapshot(history, number) {
+            continue;
+        }
+
+        let mut is_kept = !history.has_lost_state(instance);
+        if !is_kept && let Some((_, left)) = allowed.iter_mut().find(|(it, left)| *left > 0 && it.overlaps(moving)) {
+            *left -= 1;
+            is_kept = true;
+        }
+        report.check(STATES, is_kept, || {
+            format!("an outage costs a state: that of {}, which moves {moving}", history.name_of(number))
+        });
+    }
+}
+
+/// Whether the instance has given a snapshot, and has not resumed since.
+fn has_final_snapshot(history: &History, instance: usize) -> bool {
+    let Some(snapshot) = history
+        .notes
+        .iter()
+        .rfind(|it| it.instance == instance && it.what == What::Packs)
+    else {
+        return false;
+    };
+
+    let mut later = history
+        .callbacks
+        .iter()
+        .filter(|it| it.instance == instance && it.span.from > snapshot.at);
+    !later.any(|it| it.occasion == Occasion::Serve && !it.is_cut && !it.has_failed)
+}
+
+/// After a failed move the child goes on where it was, without waiting for the outage to end.
+fn pauses(history: &History, report: &mut Report) {
+    for child in 0..history.children.len() {
+        for pause in history.pauses(child) {
+            let span = Span { to: pause.span.to.min(history.rested_at), ..pause.span };
+            if history.is_partitioned(span) || history.may_be_removed(child, span) || !history.has_way_back(pause) {
+                continue;
+            }
+
+            let mut idle_since = span.from;
+            let mut longest = Duration::ZERO;
+            for (_, callback) in history.callbacks_of(child).filter(|(_, it)| it.span.overlaps(span)) {
+                longest = longest.max(callback.span.from.saturating_sub(idle_since));
+                idle_since = idle_since.max(callback.span.to);
+            }
+
+            let longest = longest.max(span.to.saturating_sub(idle_since));
+            report.check(PAUSES, longest <= HANDING_ON, || {
+                let name = history.name_of(pause.instance);
+                format!("a child does not go on where it was: {name} pauses {span}, and nothing runs for {longest:.2?}")
+            });
+        }
+    }
+}
+
+/// While a kind fails on a node, the children that can stay elsewhere try that node one at a time, and with back-off.
+fn repeated_tries(history: &History, report: &mut Report) {
+    let tries = Vec::from_iter((0..history.instances.len()).filter(|it| is_repeated_try(history, *it)));
+    for &number in &tries {
+        let this = &history.instances[number];
+        let is_alike = |it: &&Instance| it.node == this.node && history.is_same_kind(it.child, this.child);
+        let earlier = tries.iter().take_while(|it| **it < number).map(|it| &history.instances[*it]);
+        let earlier = Vec::from_iter(earlier.filter(is_alike));
+
+        let now = this.lifetime.from;
+        let is_alone = !earlier.iter().any(|it| it.child != this.child && it.starting().contains(now));
+        report.check(TRIES, is_alone, || {
+            format!("two children try a failing node at once: {} at {now:.2?}", history.name_of(number))
+        });
+
+        // An act may end the back-off, since it changes which children are due on the node.
+        let minute = Span { from: now.saturating_sub(MINUTE), to: now };
+        let acts = history.leaves().map(|(_, it)| &it.span).chain(&history.acts);
+        let calm_since = acts
+            .filter(|it| it.overlaps(minute))
+            .map(|it| it.to)
+            .fold(minute.from, Time::max);
+        let count = earlier.iter().filter(|it| it.lifetime.from >= calm_since).count();
+        report.check(TRIES, count < TRIES_IN_A_MINUTE, || {
+            format!("tries have no back-off: {} at {now:.2?} follows {count} others", history.name_of(number))
+        });
+    }
+}
+
+/// Whether the child has failed on the instance's node before, and no child of its kind has succeeded there since,
+/// although the child serves on another node that stays open.
+fn is_repeated_try(history: &History, number: usize) -> bool {
+    let this = &history.instances[number];
+    let now = this.lifetime.from;
+    let Some(holder) = history.predecessor(this.child, now).map(|it| &history.instances[it]) else { return false };
+    let mut failures = history.failures(this.node, now).into_iter();
+    let Some((_, failed_at)) = failures.rfind(|(child, _)| *child == this.child) else { return false };
+
+    let span = Span { from: failed_at, to: now };
+    let is_calm = history.nodes.iter().all(|it| it.is_unchanged(span.widened(NEWS)));
+    let is_same_pause = |it: &Pause| it.span.contains(failed_at) && it.span.contains(now);
+    let has_served_since = !history.pauses(this.child).iter().any(is_same_pause);
+    let has_success = history.has_proof(this.node, this.child, span);
+    holder.node != this.node && is_calm && has_served_since && !has_success && !history.is_partitioned(span)
+}
+
+/// A new child does not start on a node where its kind has just failed, if another node would do.
+fn new_children(history: &History, report: &mut Report) {
+    for (number, this) in history.instances.iter().enumerate() {
+        let now = this.lifetime.from;
+        let previous = history.instances_of(this.child).take_while(|(it, _)| *it < number).last();
+        let is_removed = |it: &Instance| it.lifetime.to < now && matches!(it.end, Some((_, End::Removed)));
+        if !previous.is_some_and(|(_, it)| is_removed(it)) || history.is_partitioned(Span { from: now, to: now }) {
+            continue;
+        }
+
+        let is_healthy = |node: usize| {
+            let mut there = history.instances.iter().filter(|it| it.node == node && it.lifetime.from <= now);
+            let has_trouble = there.any(|it| it.starting().within(Span { from: Time::ZERO, to: now }) > NEWS);
+            let is_ready = history.readiness(node, this.child, now) == Readiness::Ready;
+            let is_open = history.nodes[node].is_open(Span { from: now, to: now }.widened(NEWS));
+            is_ready
+                && is_open
+                && !has_trouble
+                && !history.nodes[node].is_struck
+                && history.failures(node, now).is_empty()
+        };
+        let is_failing = |node: usize| {
+            history.failures(node, now.saturating_sub(NEWS)).into_iter().any(|(child, at)| {
+                let since = Span { from: at, to: now };
+                history.is_same_kind(child, this.child)
+                    && history.is_due(child, node, since)
+                    && !history.has_proof(node, child, since)
+            })
+        };
+
+        if (0..history.nodes.len()).any(is_healthy) && (0..history.nodes.len()).any(is_failing) {
+            report.check(TRIES, !is_failing(this.node), || {
+                format!("a new child starts where its kind fails: {} at {now:.2?}", history.name_of(number))
+            });
+        }
+    }
+}
+
+/// A leave tries other takers. So with one that works, and with enough time, it hands each state over.
+fn other_takers(history: &History, outage: &Outage, report: &mut Report) {
+    for (node, leave) in history.leaves() {
+        let span = leave.span;
+        let works = |it: &Node| !it.is_struck && it.is_open(span.widened(NEWS));
+        if !history.nodes.iter().any(works) || !outage.span.overlaps(span) || history.is_partitioned(span) {
+            continue;
+        }
+
+        for (number, moving) in history.moved_states() {
+            let instance = &history.instances[number];
+            let mut work = Duration::ZERO;
+            let mut fails_by_itself = false;
+            for (_, callback) in history.callbacks_of(instance.child) {
+                let is_struck = history.nodes[history.instances[callback.instance].node].is_struck;
+                fails_by_itself |=
+                    !is_struck && (callback.has_failed || callback.is_cut) && callback.span.overlaps(span);
+                work += callback.span.within(span);
+            }
+
+            let has_time = work + TRYING_TAKERS <= leave.timeout;
+            if instance.node == node && moving.overlaps(span) && has_time && !fails_by_itself {
+                report.check(LEAVES, !history.has_lost_state(instance), || {
+                    format!("a leave passes over a working taker: it loses the state of {}", history.name_of(number))
+                });
+            }
+        }
+    }
+}
+
+/// Soon after the outage, each child runs where it would have run without one.
+fn places(history: &History, outage: &Outage, report: &mut Report) {
+    let deadline = outage.recovery_deadline();
+    for (number, child) in history.children.iter().enumerate() {
+        let serves = |it: &Instance| it.serves_since.is_some() && it.lifetime.contains(history.rested_at);
+        let Some((instance, last)) = history.instances_of(number).find(|(_, it)| serves(it)) else {
+            let at_rest = Span { from: history.rested_at, to: history.rested_at };
+            report.check(PLACES, history.may_be_removed(number, at_rest), || {
+                format!("a child does not come back: {}", child.name)
+            });
+            continue;
+        };
+
+        let is_home = history.nodes[last.node].name == child.home && last.lifetime.from <= deadline;
+        report.check(PLACES, is_home, || {
+            let name = history.name_of(instance);
+            format!("a child is not on {} by {deadline:.2?}: {name} runs {}", child.home, last.lifetime)
+        });
+    }
+}

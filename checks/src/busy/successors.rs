@@ -1,0 +1,138 @@
+//! What a history says about successors, and about the nodes on which they fail.
+
+use std::time::Duration;
+
+use super::history::*;
+
+/// How long a node may back off after a failed move.
+pub(super) const BACK_OFF: Duration = Duration::from_secs(30);
+/// A node takes a successor that needs this long for a sign of trouble.
+const SLOW_SUCCESSOR: Duration = Duration::from_millis(4_500);
+/// A node may be a member of one hub for this long before its first probe.
+const BOOT: Duration = Duration::from_secs(3);
+/// "About a minute."
+const RECOVERY: Duration = Duration::from_secs(70);
+
+impl Outage {
+    /// When the outage must have left no trace.
+    #[must_use]
+    pub fn recovery_deadline(&self) -> Time {
+        self.calm_since + RECOVERY
+    }
+}
+
+impl Instance {
+    /// Until the instance serves, or has given up.
+    pub(super) fn starting(&self) -> Span {
+        let to = self.serves_since.or(self.end.map(|(at, _)| at));
+        Span { from: self.lifetime.from, to: to.unwrap_or(Time::MAX) }
+    }
+}
+
+impl Node {
+    pub(super) fn joined_at(&self) -> Time {
+        self.probes.first().map_or(Time::ZERO, |it| it.at)
+    }
+
+    /// Whether the node is a member that neither leaves nor drains during `span`.
+    pub(super) fn is_open(&self, span: Span) -> bool {
+        let leaves = self.leave.as_ref().is_some_and(|it| it.span.from <= span.to);
+        self.joined_at() <= span.from && !leaves && !self.drains.iter().any(|it| it.overlaps(span))
+    }
+
+    /// Whether the node is open for the whole of `span`, or away for the whole of it.
+    pub(super) fn is_unchanged(&self, span: Span) -> bool {
+        let has_left = self.leave.as_ref().is_some_and(|it| it.span.to < span.from);
+        self.is_open(span) || has_left || span.to + BOOT < self.joined_at()
+    }
+
+    /// The times in which the node's probes of a hub have this result.
+    pub(super) fn spans(&self, hub: usize, readiness: Readiness) -> Vec<Span> {
+        let probes = Vec::from_iter(self.probes.iter().filter(|it| it.hub == hub));
+        let ends = probes.iter().skip(1).map(|it| it.at).chain([Time::MAX]);
+        let alike = probes.iter().zip(ends).filter(|(it, _)| it.readiness == readiness);
+        alike.map(|(it, to)| Span { from: it.at, to }).collect()
+    }
+}
+
+impl History {
+    /// The instance that a new instance of the child continues at `at`. A start or a restart has none.
+    #[must_use]
+    pub fn predecessor(&self, child: usize, at: Time) -> Option<usize> {
+        let served = self
+            .instances_of(child)
+            .filter(|(_, it)| it.serves_since.is_some_and(|since| since <= at));
+        let (number, last) = served.max_by_key(|(_, it)| it.serves_since)?;
+
+        let has_ended = last.end.is_some_and(|(then, end)| end.is_own() && then <= at);
+        let since = Span { from: last.lifetime.from, to: at };
+        let is_removed = self.removals.iter().any(|(it, span)| *it == child && span.overlaps(since));
+        (!has_ended && !is_removed).then_some(number)
+    }
+
+    /// Whether the instance was a successor in a move that was aborted. A child with a state loses nothing by that.
+    pub(super) fn is_abandoned(&self, instance: &Instance) -> bool {
+        let has_predecessor = || self.predecessor(instance.child, instance.starting().to).is_some();
+        instance.serves_since.is_none() && self.children[instance.child].hands_over && has_predecessor()
+    }
+
+    /// Whether an outage, or the back-off after it, overlaps `span`.
+    pub(super) fn is_in_outage(&self, span: Span) -> bool {
+        let outage = self.outage.as_ref().map(|it| it.span);
+        outage.is_some_and(|it| Span { to: it.to.saturating_add(BACK_OFF), ..it }.overlaps(span))
+    }
+
+    pub(super) fn is_same_kind(&self, one: usize, other: usize) -> bool {
+        let kind = |child: usize| (self.children[child].hub, self.children[child].kind);
+        kind(one) == kind(other)
+    }
+
+    /// The children whose successors from other nodes have failed on `node` before `until`, each with the time.
+    pub(super) fn failures(&self, node: usize, until: Time) -> Vec<(usize, Time)> {
+        let mut failures = Vec::new();
+        for callback in self.callbacks.iter().filter(|it| it.has_failed && it.span.to <= until) {
+            let instance = &self.instances[callback.instance];
+            if instance.node != node || instance.serves_since.is_some() {
+                continue;
+            }
+
+            let predecessor = self.predecessor(instance.child, callback.span.to);
+            if predecessor.is_some_and(|it| self.instances[it].node != node) {
+                failures.push((instance.child, callback.span.to));
+            }
+        }
+        failures
+    }
+
+    /// Whether the instance was slow to start, or an earlier one of its child has never served on the same node.
+    pub(super) fn has_had_trouble(&self, instance: &Instance) -> bool {
+        let is_earlier = |it: &Instance| it.node == instance.node && it.lifetime.from < instance.lifetime.from;
+        let has_failed = self
+            .instances_of(instance.child)
+            .any(|(_, it)| is_earlier(it) && it.serves_since.is_none());
+        has_failed || instance.starting().length() >= SLOW_SUCCESSOR
+    }
+
+    /// Whether a child of the same kind as `like` has begun to serve on `node` during `span`.
+    pub(super) fn has_proof(&self, node: usize, like: usize, span: Span) -> bool {
+        let mut alike = self
+            .instances
+            .iter()
+            .filter(|it| it.node == node && self.is_same_kind(it.child, like));
+        alike.any(|it| it.serves_since.is_some_and(|at| span.contains(at)))
+    }
+
+    /// Whether consistent hashing gives the child to `node` for the whole of `span`.
+    pub(super) fn is_due(&self, child: usize, node: usize, span: Span) -> bool {
+        let node = &self.nodes[node];
+        let is_open = node.is_open(Span { from: span.from.max(node.joined_at()), to: span.to + NEWS });
+        self.children[child].home == node.name && is_open && !self.may_be_removed(child, span.widened(NEWS))
+    }
+
+    /// The result of the node's last probe of the child's hub.
+    pub(super) fn readiness(&self, node: usize, child: usize, at: Time) -> Readiness {
+        let mut probes = self.nodes[node].probes.iter();
+        let last = probes.rfind(|it| it.hub == self.children[child].hub && it.at <= at);
+        last.map_or(Readiness::Absent, |it| it.readiness)
+    }
+}
