@@ -430,7 +430,8 @@ const CASES: &[(Topic, Change, Change)] = &[
         Topic(Harmless, Subject::Places),
         |it| {
             add_outage(it);
-            it.children[0].home = "n1".into();
+            it.nodes.push(Node { name: "n3".into(), ..it.nodes[1].clone() });
+            it.children[0].home = "n3".into();
         },
         |it| it.children[0].home = "n2".into(),
     ),

@@ -220,7 +220,8 @@ fn places(history: &History, outage: &Outage, report: &mut Report) {
             continue;
         };
 
-        let is_home = history.nodes[last.node].name == child.home && last.lifetime.from <= deadline;
+        let has_home = history.nodes.iter().any(|it| it.name == child.home && it.leave.is_none());
+        let is_home = (history.nodes[last.node].name == child.home || !has_home) && last.lifetime.from <= deadline;
         report.check(PLACES, is_home, || {
             let name = history.name_of(instance);
             format!("a child is not on {} by {deadline:.2?}: {name} runs {}", child.home, last.lifetime)

@@ -109,6 +109,8 @@ impl Operator<'_> {
         let machine = match act {
             OutageAct::Lock => return self.during(|it| &mut it.partitions, self.lock_all_nodes()).await,
             OutageAct::Join | OutageAct::Roll => spare.unwrap(),
+            // The operator's own requests go through the first node.
+            OutageAct::Retire => self.close(1 + dice.below(self.plan.nodes - 1)).await,
             _ => self.close(dice.below(self.plan.nodes)).await,
         };
         note(format_args!("The operator begins {act:?}, at {}.", node_name(machine)));
@@ -116,6 +118,7 @@ impl Operator<'_> {
         match act {
             OutageAct::Roll => return self.roll(machine, outage.is_bad_release, dice).await,
             OutageAct::Drain => return self.drain_for_a_while(machine, dice).await,
+            OutageAct::Retire => return self.leave(machine, true, dice).await,
             OutageAct::Restart | OutageAct::Leave => self.leave(machine, true, dice).await,
             _ => {}
         }
@@ -251,9 +254,11 @@ impl Operator<'_> {
             let handle = hub.child(&self.plan.children[child].id);
             let home = self.record.lock().history.children[child].home.clone();
             let is_declared = handle.lookup().is_some_and(|it| it.spec.is_some());
-            !is_declared || handle.pid().is_some_and(|pid| pid.node.as_str() == home)
+            let has_home = self.open_machines().into_iter().any(|machine| node_name(machine) == home);
+            !is_declared || !has_home || handle.pid().is_some_and(|pid| pid.node.as_str() == home)
         };
-        (0..self.plan.nodes).all(|machine| self.is_ready(machine)) && (0..self.plan.children.len()).all(is_home)
+        self.open_machines().into_iter().all(|machine| self.is_ready(machine))
+            && (0..self.plan.children.len()).all(is_home)
     }
 
     /// Records each change of readiness, as a load balancer sees it.

@@ -39,7 +39,7 @@ pub(super) async fn run(cluster: &Cluster, plan: &Arc<Plan>) -> History {
     operator.record.lock().history.rested_at = operator.record.now();
 
     if plan.finale == Finale::None {
-        for machine in 0..plan.nodes {
+        for machine in operator.open_machines() {
             let node = cluster.node(machine);
             let number = operator.record.node(node.member());
             let counted = metrics(&node).await;
@@ -95,8 +95,11 @@ impl Operator<'_> {
 
     /// A client on a node that no act concerns at present.
     fn any_client(&self, dice: &mut Dice) -> Sender {
-        let open = Vec::from_iter((0..self.plan.nodes).filter(|it| !self.closed.borrow().contains(it)));
-        self.client(dice.pick(&open))
+        self.client(dice.pick(&self.open_machines()))
+    }
+
+    pub(super) fn open_machines(&self) -> Vec<usize> {
+        (0..self.plan.nodes).filter(|it| !self.closed.borrow().contains(it)).collect()
     }
 
     pub(super) async fn start_children(&self) {

@@ -39,6 +39,8 @@ pub(super) enum OutageAct {
     Join,
     /// A node leaves, and joins again after the outage.
     Leave,
+    /// A node of a larger cluster leaves for good, so that no fresh node helps the others to recover.
+    Retire,
     Restart,
     Drain,
     /// Each node restarts, once the one before is ready.
@@ -114,6 +116,17 @@ impl OutagePlan {
             acts: acts[..count].iter().map(|act| (dice.millis(&delays), *act)).collect(),
             has_old_nodes: dice.one_in(3),
         }
+    }
+
+    /// Turns the outage into one in which a node retires. Returns the number of children, which is large enough for
+    /// each other node to get several.
+    pub(super) fn retire_a_node(&mut self, dice: &mut Dice) -> usize {
+        let children = dice.pick(&[16, 32]);
+        self.nodes = dice.pick(&[3, 4, 5]);
+        self.machines = Vec::from_iter(0..self.nodes);
+        self.children = Vec::from_iter(0..children);
+        self.acts = vec![(Duration::ZERO, OutageAct::Retire)];
+        children
     }
 
     pub(super) fn has_lock(&self) -> bool {

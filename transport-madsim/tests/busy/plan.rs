@@ -230,7 +230,13 @@ impl Plan {
     }
 
     fn with_outage(mut self, dice: &mut Dice) -> Self {
-        let outage = OutagePlan::draw(self.children.len(), dice);
+        let mut outage = OutagePlan::draw(self.children.len(), dice);
+        let mut crowd = Dice(!self.dice.0);
+        if !outage.is_bad_release && crowd.one_in(5) {
+            let more = self.children.len()..outage.retire_a_node(&mut crowd);
+            self.children
+                .extend(more.map(|child| draw_child(child, self.hubs.len(), true, &mut crowd)));
+        }
 
         // A pin would hide where consistent hashing puts a child.
         self.deeds.retain(|deed| *deed != Deed::Migrate);
