@@ -51,7 +51,8 @@ fn messages(history: &History, report: &mut Report) {
     for (number, message) in history.requests.iter().enumerate().filter(|(_, it)| it.is_message()) {
         let allowed = match message.answer {
             Answer::Done if message.verb == Verb::Call => 1..=1,
-            Answer::Overloaded | Answer::SelfWait | Answer::Failed { may_have_been_handled: false, .. } => 0..=0,
+            Answer::StateWaits | Answer::Overloaded | Answer::SelfWait => 0..=0,
+            Answer::Failed { may_have_been_handled: false, .. } => 0..=0,
             _ => 0..=1,
         };
         let handled = message.handled_at.len();
@@ -70,6 +71,12 @@ fn casts(history: &History, report: &mut Report) {
         }
 
         if cast.verb == Verb::PlainCast && may_be_on_broken_link(history, cast) {
+            continue;
+        }
+
+        // Such a cast ends with its instance. No metric outlives the node, and a leave has lost nothing by that.
+        let ends_with_node = history.nodes[cast.node].leave.as_ref().is_some_and(Leave::has_timed_out);
+        if is_for_itself(history, cast) && ends_with_node {
             continue;
         }
 

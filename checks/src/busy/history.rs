@@ -265,6 +265,8 @@ pub enum Answer {
     None,
     Done,
     TimedOut,
+    /// The request has timed out, because the child's state waits for an instance.
+    StateWaits,
     Overloaded,
     /// The callback would wait for itself.
     SelfWait,

@@ -214,9 +214,9 @@ fn places(history: &History, outage: &Outage, report: &mut Report) {
         let serves = |it: &Instance| it.serves_since.is_some() && it.lifetime.contains(history.rested_at);
         let Some((instance, last)) = history.instances_of(number).find(|(_, it)| serves(it)) else {
             let at_rest = Span { from: history.rested_at, to: history.rested_at };
-            report.check(PLACES, history.may_be_removed(number, at_rest), || {
-                format!("a child does not come back: {}", child.name)
-            });
+            let last = history.instances_of(number).filter_map(|(_, it)| it.end).last();
+            let is_removed = matches!(last, Some((_, End::Removed))) || history.may_be_removed(number, at_rest);
+            report.check(PLACES, is_removed, || format!("a child does not come back: {}", child.name));
             continue;
         };
 

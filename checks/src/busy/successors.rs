@@ -70,10 +70,24 @@ impl History {
         (!has_ended && !is_removed).then_some(number)
     }
 
-    /// Whether the instance was a successor in a move that was aborted. A child with a state loses nothing by that.
+    /// Whether the instance has started in order to continue another.
+    #[must_use]
+    pub fn is_successor(&self, number: usize) -> bool {
+        let instance = &self.instances[number];
+        instance.adopted.is_some() || self.predecessor(instance.child, instance.lifetime.from).is_some()
+    }
+
+    /// Whether the instance was a successor in a move that was aborted, while the child's state lived on.
     pub(super) fn is_abandoned(&self, instance: &Instance) -> bool {
-        let has_predecessor = || self.predecessor(instance.child, instance.starting().to).is_some();
-        instance.serves_since.is_none() && self.children[instance.child].hands_over && has_predecessor()
+        if instance.serves_since.is_some() || !self.children[instance.child].hands_over {
+            return false;
+        }
+
+        let predecessor = self.predecessor(instance.child, instance.starting().to);
+        predecessor.map(|it| &self.instances[it]).is_some_and(|it| {
+            let has_served_on = it.end.is_none_or(|(_, end)| end.is_own());
+            has_served_on || !self.has_lost_state(it)
+        })
     }
 
     /// Whether an outage, or the back-off after it, overlaps `span`.

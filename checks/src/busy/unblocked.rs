@@ -152,6 +152,7 @@ fn has_cause(history: &History, request: &Request) -> bool {
         Answer::Overloaded if request.verb != Verb::Call => true,
         _ if request.verb == Verb::Command => true,
         Answer::Overloaded => is_crowded(history, request.targets[0], span),
+        Answer::StateWaits => history.pauses_long(request.targets[0], Duration::ZERO, span),
         Answer::SelfWait => waiter == Some(request.targets[0]),
         Answer::Closed => history.nodes[request.node].leave.is_some(),
         Answer::Failed { .. } => {
@@ -161,7 +162,6 @@ fn has_cause(history: &History, request: &Request) -> bool {
                 .deferred
                 .is_some_and(|it| it.length() >= history.children[request.targets[0]].grace)
                 || history.is_interrupted(request.targets[0], span)
-                || history.waits(request.targets[0]).iter().any(|it| it.overlaps(span))
                 || leaves.any(|leave| is_forced(leave) && leave.span.widened(NEWS).overlaps(span))
         }
     }

@@ -43,6 +43,8 @@ pub(super) use with_kind;
 /// Below and above the grace of deferred replies and tasks.
 const BACKGROUND_MILLIS: &[u64] = &[5, 300, 700, 3_000];
 const TIMER_NAMES: &[&str] = &["first", "second"];
+/// Shorter than any message between nodes.
+const AT_ONCE: Duration = Duration::from_micros(500);
 /// So that a child that fails in each start comes to rest.
 const MAX_FAILURES: u32 = 8;
 
@@ -337,6 +339,14 @@ where
     }
 
     async fn end(&mut self, cause: &StopCause, ctx: &mut Context<Self>) {
+        // An order to stop that arrived during the first `begin_serving` has aborted the move after all.
+        let now = self.sender.record.now();
+        let is_told = matches!(cause, StopCause::Told(_));
+        let has_moved = self.sender.record.lock().history.is_successor(self.instance);
+        if is_told && has_moved && !self.has_packed {
+            self.change(|it| _ = it.serves_since.take_if(|since| now < *since + AT_ONCE));
+        }
+
         self.set_end(match cause {
             StopCause::Told(StopReason::Moved) => End::Moved,
             StopCause::Told(StopReason::Leaving) => End::Left,

@@ -51,17 +51,21 @@ fn simulation(plan: &Arc<Plan>) -> Simulation {
         .disks(false)
         .may_panic();
 
-    // Shrinking could only leave clients out, and not the acts of an outage.
-    if plan.outage.is_some() {
+    // Shrinking cannot leave out the acts of an outage, and would bury a trace under those of its own runs.
+    if plan.outage.is_some() || is_traced() {
         simulation.shrink_runs(0)
     } else {
         simulation
     }
 }
 
+fn is_traced() -> bool {
+    std::env::var_os("SIM_TRACE").is_some()
+}
+
 async fn run(cluster: Arc<Cluster>, plan: Arc<Plan>) -> Report {
     let history = operator::run(&cluster, &plan).await;
-    if std::env::var_os("SIM_TRACE").is_some() {
+    if is_traced() {
         println!("{plan:?}\n{}", record::story(&history));
     }
     judge(&history)
