@@ -16,6 +16,8 @@ mod copies;
 #[cfg(madsim)]
 mod executor;
 #[cfg(madsim)]
+mod failed_moves;
+#[cfg(madsim)]
 mod floods;
 #[cfg(madsim)]
 mod guarantees;

@@ -310,6 +310,9 @@ impl Trouble {
             Search::Exhausted => self.next_failed_child(),
         };
 
+        // A try would stop a child that is still coming back from the last one. Only a start that hangs must give way.
+        let next = next.filter(|key| self.pause == MAX_PAUSE || !is_starting_elsewhere(site, key));
+
         self.retry = match next {
             Some(key) => {
                 self.last_tried = Some(key.clone());
@@ -367,6 +370,11 @@ impl Trouble {
 
 fn is_any_member_leaving(site: &Site) -> bool {
     site.view.members().values().any(|seat| seat.phase == Phase::Leaving)
+}
+
+fn is_starting_elsewhere(site: &Site, key: &Key) -> bool {
+    let is_starting = |row: &Row| row.state == RowState::Starting && !row.awaits_restart();
+    site.registry.peer_rows(key).any(is_starting)
 }
 
 /// Whether the child's successor has started here, or its predecessor has ceased to serve.

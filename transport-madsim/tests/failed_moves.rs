@@ -1,0 +1,117 @@
+//! A child's callers and watchers, while its successor fails or is slow. All times are simulated.
+
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use process_hub::prelude::*;
+use process_hub::{ChildRef, Migration, ServeCause};
+use process_hub_madsim::{Cluster, Simulation};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Default)]
+struct Trouble {
+    start_fails_on: Option<String>,
+    start_takes: Duration,
+    begin_serving_takes: Duration,
+}
+
+type Shared = Mutex<Trouble>;
+
+/// Adds each message to its count, and replies with the count.
+struct Room(u32);
+
+fn trouble(ctx: &Context<Room>) -> Trouble {
+    ctx.resource::<Arc<Shared>>().unwrap().lock().unwrap().clone()
+}
+
+impl Child for Room {
+    const KIND: &'static str = "room";
+    type Args = ();
+    type Message = u32;
+    type Reply = u32;
+
+    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        let trouble = trouble(ctx);
+        if trouble.start_fails_on.as_deref() == Some(ctx.hub().member().node.as_str()) {
+            return Err(ChildError::new("wrong password"));
+        }
+
+        ctx.sleep(trouble.start_takes).await;
+        Ok(Self(0))
+    }
+
+    async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
+        ctx.sleep(trouble(ctx).begin_serving_takes).await;
+    }
+
+    async fn handle(&mut self, amount: u32, _: &mut Context<Self>) -> u32 {
+        self.0 += amount;
+        self.0
+    }
+
+    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        State::of(&self.0).map(Some)
+    }
+
+    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+        state.read().map(|count| self.0 = count)
+    }
+}
+
+fn simulation() -> Simulation {
+    Simulation::of(|hub| hub.child::<Room>())
+        .resources(|hub, machine| hub.resource(machine.shared::<Shared>()))
+        .hub(|config| config.migration = Migration::cold_swap().with_handover())
+        .seeds(1..2)
+}
+
+fn room(cluster: &Cluster, machine: usize) -> ChildRef<Room> {
+    cluster.hub(machine).child_ref("room").unwrap()
+}
+
+fn host(cluster: &Cluster) -> usize {
+    let pid = cluster.hub(0).child(&"room".parse().unwrap()).pid().unwrap();
+    (0..cluster.size())
+        .find(|it| cluster.hub(*it).member().node == pid.node)
+        .unwrap()
+}
+
+/// Starts a room with the count 7, and drains its owner. Returns that machine, whose `undrain` begins a move.
+async fn start_away_from_owner(cluster: &Cluster) -> usize {
+    cluster.sleep(5 * SECOND).await;
+    let room = cluster.hub(0).get_or_start::<Room>("room", ()).await.unwrap();
+    room.call(7).await.unwrap();
+
+    let owner = host(cluster);
+    assert_eq!(cluster.hub(owner).operator().drain(5 * SECOND).await, Ok(0));
+    cluster.sleep(SECOND).await;
+    owner
+}
+
+fn set_trouble(cluster: &Cluster, trouble: Trouble) {
+    *cluster.shared::<Shared>().lock().unwrap() = trouble;
+}
+
+fn bad_release(cluster: &Cluster, machine: usize) -> Trouble {
+    Trouble {
+        start_fails_on: Some(cluster.hub(machine).member().node.to_string()),
+        ..Trouble::default()
+    }
+}
+
+#[test]
+fn the_next_try_lets_a_slow_child_start_again_where_it_was() {
+    simulation().run(|cluster| async move {
+        let owner = start_away_from_owner(&cluster).await;
+        set_trouble(&cluster, Trouble { start_takes: 3 * SECOND, ..bad_release(&cluster, owner) });
+        cluster.hub(owner).operator().undrain().await.unwrap();
+
+        cluster.sleep(SECOND).await;
+        assert_eq!(room(&cluster, owner).with_timeout(4 * SECOND).call(0).await, Ok(7));
+        set_trouble(&cluster, Trouble::default());
+    });
+}
