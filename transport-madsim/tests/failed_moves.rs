@@ -115,3 +115,25 @@ fn the_next_try_lets_a_slow_child_start_again_where_it_was() {
         set_trouble(&cluster, Trouble::default());
     });
 }
+
+#[test]
+fn no_watcher_takes_a_failed_successor_for_the_end_of_the_child() {
+    // A node must see the old node's next start before the successor's end, which needs an unlucky order of packets.
+    simulation().nodes(5).seeds(1..5).run(|cluster| async move {
+        let owner = start_away_from_owner(&cluster).await;
+        let mut watches = Vec::new();
+        for machine in 0..cluster.size() {
+            watches.push(cluster.hub(machine).watch(&"room".parse().unwrap()).await.unwrap());
+        }
+
+        set_trouble(&cluster, bad_release(&cluster, owner));
+        cluster.hub(owner).operator().undrain().await.unwrap();
+        cluster.sleep(20 * SECOND).await;
+
+        for watch in watches {
+            let report = watch.into_future().now_or_never();
+            assert!(report.is_none(), "{report:?}");
+        }
+        set_trouble(&cluster, Trouble::default());
+    });
+}

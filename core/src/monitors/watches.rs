@@ -63,11 +63,17 @@ fn rows<'a>(site: &'a Site, key: &Key) -> impl Iterator<Item = &'a Row> + use<'a
 
 /// Whether another copy stands for the child, as when a move is aborted, or a spare replica fails.
 fn is_spare(site: &Site, key: &Key, row: &Row) -> bool {
+    // The old node may be taking its state back already, or still be giving it, when a successor's end arrives.
+    let is_successor =
+        matches!(row.state, RowState::Starting | RowState::Standby) && site.move_settings(key).hands_over;
+    let may_hold_state = |other: &Row| is_successor && matches!(other.state, RowState::Starting | RowState::Stopping);
+
     rows(site, key)
         .filter(|other| other.host != row.host && other.dot() == row.dot())
         .any(|other| {
             let is_replica = site.view.wanted_copy_count() > 1 && other.role == Role::Active;
-            matches!(other.state, RowState::Running | RowState::Kept) && (row.state != RowState::Running || is_replica)
+            let has_child = matches!(other.state, RowState::Running | RowState::Kept);
+            has_child && (row.state != RowState::Running || is_replica) || may_hold_state(other)
         })
 }
 
