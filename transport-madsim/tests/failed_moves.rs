@@ -137,3 +137,24 @@ fn no_watcher_takes_a_failed_successor_for_the_end_of_the_child() {
         set_trouble(&cluster, Trouble::default());
     });
 }
+
+#[test]
+fn a_cast_is_confirmed_however_long_a_successor_takes() {
+    let hot = simulation().hub(|config| config.migration = Migration::hot_swap().with_handover());
+    hot.run(|cluster| async move {
+        let owner = start_away_from_owner(&cluster).await;
+        let old = host(&cluster);
+        set_trouble(&cluster, Trouble { begin_serving_takes: 30 * SECOND, ..Trouble::default() });
+        cluster.hub(owner).operator().undrain().await.unwrap();
+
+        // This is longer than `child_migration_timeout`.
+        cluster.sleep(20 * SECOND).await;
+        for machine in [old, owner] {
+            let room = ChildRef::with_backpressure(room(&cluster, machine).with_timeout(SECOND));
+            assert_eq!(room.cast(1).await, Ok(()));
+        }
+
+        cluster.sleep(15 * SECOND).await;
+        assert_eq!(room(&cluster, old).call(0).await, Ok(9));
+    });
+}

@@ -156,9 +156,10 @@ impl Source {
         self.sending.as_ref().is_some_and(|sending| sending.committed)
     }
 
-    /// Whether calls wait for the outcome of the move.
+    /// Whether calls wait for the outcome of the move. A successor that is known to be slow takes none yet, and its
+    /// callback may be waiting for a sender whose cast only this node can confirm.
     pub(crate) fn holds_calls(&self) -> bool {
-        !self.is_stuck
+        !self.is_stuck || self.wait.is_some()
     }
 
     /// The member that the state was offered to.
