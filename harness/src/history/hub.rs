@@ -212,6 +212,8 @@ impl HubHistory {
                 if error == LOST_SNAPSHOT => {}
             ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.record_disturbance(),
             ChildEvent::StateTaken { result } => self.on_snapshot_result(world, key, result.is_ok()),
+            ChildEvent::ServingBegun { result: Ok(()) } => {}
+            ChildEvent::ServingBegun { result: Err(_) } => self.contract.record_disturbance(),
             ChildEvent::StartFailed { .. } => self.instance_ended(world, key),
             ChildEvent::Ending { .. } | ChildEvent::Idle => return self.child_finished(world, machine, id),
             ChildEvent::Exited { reason } => {
@@ -347,6 +349,9 @@ impl HubHistory {
                 if *hub == self.id =>
             {
                 self.on_instance_command(world, (machine, *sequence), effect);
+            }
+            Effect::BeginServing { hub, sequence, .. } if *hub == self.id => {
+                self.callback_pending_since.entry((machine, *sequence)).or_insert(world.now());
             }
             // The hub waits for the user's hook handlers.
             Effect::Alter { hub, .. } | Effect::BeforeMove { hub, .. } if *hub == self.id => {
