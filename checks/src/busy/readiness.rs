@@ -59,7 +59,9 @@ fn ready_by_proof(history: &History, node: usize, hub: usize, report: &mut Repor
             .filter(|it| it.node == node && it.lifetime.from < recent.from);
         let unproven = moves.find(|it| {
             let is_move = history.predecessor(it.child, it.lifetime.from).is_some();
-            is_move && !history.has_proof(node, it.child, so_far) && is_held(it.child, it.lifetime.from)
+            // An ordinary move to a node that is ready already does not make its probes flicker.
+            let counts = it.lifetime.from + STEP < first.from || history.is_in_trouble(it, recent.from);
+            is_move && counts && !history.has_proof(node, it.child, so_far) && is_held(it.child, it.lifetime.from)
         });
         let name = &history.nodes[node].name;
         report.check(TRUTHFUL, unproven.is_none(), || {
@@ -69,7 +71,9 @@ fn ready_by_proof(history: &History, node: usize, hub: usize, report: &mut Repor
 
         let joined_at = history.nodes[node].joined_at();
         let has_met_children = history.nodes[node].rejects_arguments && joined_at + FIRST_MOVES < recent.from;
-        let is_rejected = has_met_children && (0..history.children.len()).any(|child| is_held(child, joined_at));
+        let since_join = Span { from: joined_at, to: at };
+        let is_waiting = |child| is_held(child, joined_at) && !history.is_interrupted(child, since_join);
+        let is_rejected = has_met_children && (0..history.children.len()).any(is_waiting);
         report.check(TRUTHFUL, !is_rejected, || {
             format!("a node is ready although it cannot read the arguments: {name} at {at:.2?}")
         });

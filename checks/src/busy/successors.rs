@@ -118,6 +118,22 @@ impl History {
         failures
     }
 
+    /// Whether a callback of the successor has failed by `at`, or has taken too long by then.
+    pub(super) fn is_in_trouble(&self, instance: &Instance, at: Time) -> bool {
+        let so_far = Span { from: Time::ZERO, to: at };
+        self.callbacks_of(instance.child).any(|(_, it)| {
+            let is_slow = it.occasion != Occasion::Stop && it.span.within(so_far) > SLOW_SUCCESSOR + NEWS;
+            let is_its_own = std::ptr::eq(&self.instances[it.instance], instance);
+            is_its_own && (is_slow || it.has_failed && it.span.to <= at)
+        })
+    }
+
+    /// Whether the instance has failed on the node that holds the child's state, so that the child had nowhere to go.
+    pub(super) fn has_failed_at_home(&self, instance: &Instance) -> bool {
+        let predecessor = self.predecessor(instance.child, instance.starting().to);
+        predecessor.is_some_and(|it| self.instances[it].node == instance.node)
+    }
+
     /// Whether the instance was slow to start, or an earlier one of its child has never served on the same node.
     pub(super) fn has_had_trouble(&self, instance: &Instance) -> bool {
         let is_earlier = |it: &Instance| it.node == instance.node && it.lifetime.from < instance.lifetime.from;

@@ -131,7 +131,8 @@ pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, 
     let has_ended = |ends: &[End]| {
         let mut instances = watch.instances(history);
         instances.any(|(_, it)| {
-            it.end.is_some_and(|(then, end)| then <= at && ends.contains(&end)) && !history.is_abandoned(it)
+            let concerns_child = !history.is_abandoned(it) || history.has_failed_at_home(it);
+            it.end.is_some_and(|(then, end)| then <= at && ends.contains(&end)) && concerns_child
         })
     };
 

@@ -343,7 +343,7 @@ where
         let now = self.sender.record.now();
         let is_told = matches!(cause, StopCause::Told(_));
         let has_moved = self.sender.record.lock().history.is_successor(self.instance);
-        if is_told && has_moved && !self.has_packed {
+        if is_told && has_moved && self.last_occasion() == Some(Occasion::Serve) {
             self.change(|it| _ = it.serves_since.take_if(|since| now < *since + AT_ONCE));
         }
 
@@ -358,6 +358,11 @@ where
 
         _ = self.turn(Occasion::Stop, None, None, ctx).await;
         self.change(|it| it.has_stopped = true);
+    }
+
+    fn last_occasion(&self) -> Option<Occasion> {
+        let callbacks = &self.sender.record.lock().history.callbacks;
+        callbacks.iter().rfind(|it| it.instance == self.instance).map(|it| it.occasion)
     }
 
     /// Records a callback until the returned value is dropped. The callback counts as cut unless it clears `is_cut`.
