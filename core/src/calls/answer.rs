@@ -8,7 +8,9 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::{Calls, Routes};
 use crate::driver::{CallKey, DropCause};
+use crate::id::NodeId;
 use crate::id::{ChildId, Member};
+use crate::migration::STATE_WAITS;
 use crate::peers::Topology;
 use crate::protocol::HubMessage;
 use crate::protocol::RowState;
@@ -112,12 +114,17 @@ impl Calls {
 
 /// Why no instance takes the child's messages, if its state waits for one.
 fn cause_of_wait(&Routes { site, placement, .. }: &Routes<'_>, key: &Key) -> Option<SmolStr> {
-    let mut rows = site.registry.peer_rows(key).chain(site.registry.own_row(key));
-    let holder = site.registry.node_of(rows.find(|row| row.state == RowState::Kept)?);
+    let rows = || site.registry.peer_rows(key).chain(site.registry.own_row(key));
+    let describe = |node: &NodeId, reason: &str| format_smolstr!("its state waits on node `{node}`: {reason}");
 
-    let own_failure = site.supervisor.last_failure(key).filter(|(node, _)| node == holder);
-    let reason = own_failure
-        .map(|(_, reason)| reason.clone())
-        .or_else(|| placement.hold_up(site, key))?;
-    Some(format_smolstr!("its state waits on node `{holder}`: {reason}"))
+    // The row shows a kept state only between two tries.
+    if let Some((node, reason)) = site.supervisor.last_failure(key)
+        && let Some(reason) = reason.strip_prefix(STATE_WAITS)
+        && rows().any(|row| site.registry.node_of(row) == node && row.state != RowState::Running)
+    {
+        return Some(describe(node, reason));
+    }
+
+    let kept = rows().find(|row| row.state == RowState::Kept)?;
+    Some(describe(site.registry.node_of(kept), &placement.hold_up(site, key)?))
 }

@@ -314,9 +314,12 @@ impl Hub {
             return;
         }
 
-        self.site
-            .supervisor
-            .note_failure(&key, &self.site.membership.me.node, reason.clone());
+        // A waiting state has noted its failure in its own words.
+        if !(kept && self.migrations.confirms_serving) {
+            self.site
+                .supervisor
+                .note_failure(&key, &self.site.membership.me.node, reason.clone());
+        }
 
         let failure = ChildFailure::StartFailed(reason.clone());
         step.emit_hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });

@@ -8,7 +8,7 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::coordinator::Hub;
 use crate::driver::{Effect, StopReason};
 use crate::id::ChildId;
-use crate::migration::{Beginning, emit_serve};
+use crate::migration::{Beginning, STATE_WAITS, emit_serve};
 use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::steering::SteerError;
@@ -94,8 +94,11 @@ impl Hub {
                 }
             }
             Err(reason) => {
-                let why = format_smolstr!("its successor could not begin to serve: {reason}");
-                step.failed_handovers.push((key.clone(), self.site.me.node.clone(), why));
+                // A state that fails on its own node has a finding instead.
+                if !self.migrations.inherits(sequence) {
+                    let why = format_smolstr!("its successor could not begin to serve: {reason}");
+                    step.failed_handovers.push((key.clone(), self.site.me.node.clone(), why));
+                }
                 self.successor_failed(step, key, sequence, FailedIn::LaterCallback, reason);
                 self.abort_standby(step, key, sequence);
             }
@@ -173,6 +176,7 @@ impl Hub {
 
         // The callers' nodes name this cause in their errors.
         let Some(dot) = self.site.registry.own_row(key).map(|row| row.dot()) else { return };
+        let reason = truncate_error(format_smolstr!("{STATE_WAITS}{reason}"));
         self.outbox.add_failure(&self.site.registry, &key.id, dot, reason.clone());
         self.site.supervisor.note_failure(key, &self.site.membership.me.node, reason);
     }

@@ -361,7 +361,9 @@ impl Migrations {
             // Reconcile the child: a move of this copy may have been waiting for the merge to end.
             step.queue_reconcile(&key);
         } else if let Err(reason) = result {
-            step.report_state_refused(&key, &site.me.node, &reason);
+            if from.0 != site.me || !self.confirms_serving {
+                step.report_state_refused(&key, &site.me.node, &reason);
+            }
             return Some(HandoverAction::Fail(reason));
         } else {
             step.queue_reconcile(&key);

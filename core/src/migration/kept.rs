@@ -152,7 +152,12 @@ impl Migrations {
         transfer.state = left.identity.clone();
         transfer.append_chunk(0, state, now);
         taker.transfer = Some(transfer);
+        let is_retry = left.wait.is_some();
         taker.inherited_state = Some(left);
+
+        if is_retry {
+            self.retrying.insert(sequence);
+        }
     }
 
     /// Handles a copy that was started with a state kept on this node, but ended before serving: the node keeps the

@@ -43,6 +43,7 @@ pub(crate) use source::{Sending, Source, Stage};
 use sources::Sources;
 pub(crate) use taker::{Beginning, Offer, Taker, Transfer, TransferStage};
 use wait_queue::WaitQueue;
+pub(crate) use waiting::STATE_WAITS;
 pub use waiting::WaitingState;
 
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -188,6 +189,8 @@ pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
     takers: BTreeMap<u64, Taker>,
+    /// The takers that try a waiting state again.
+    retrying: BTreeSet<u64>,
     /// The children whose moves wait for room in a budget, with one queue for each `MoveBudget`.
     waiting: [WaitQueue; MoveBudget::ALL.len()],
     /// Children that were ended here to run elsewhere, and until when each counts against the budget.
@@ -325,6 +328,7 @@ impl Migrations {
         if self.takers.is_empty() {
             None
         } else {
+            self.retrying.remove(&sequence);
             self.takers.remove(&sequence)
         }
     }

@@ -153,9 +153,13 @@ impl Sources {
             .collect()
     }
 
-    /// The oldest source whose state waits, and the number of such sources. Call this between steps.
-    pub(super) fn first_waiting(&self) -> Option<(&Source, usize)> {
-        Some((self.all.get(self.waiting.first()?)?, self.waiting.len()))
+    /// The oldest source whose state waits. Call this between steps.
+    pub(super) fn first_waiting(&self) -> Option<&Source> {
+        self.all.get(self.waiting.first()?)
+    }
+
+    pub(super) fn waiting_len(&self) -> usize {
+        self.waiting.len()
     }
 
     fn current_tallies(&self) -> Tallies {

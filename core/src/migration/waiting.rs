@@ -19,6 +19,9 @@ use crate::trials::{SLOW_CALLBACK, accepts_loss};
 /// How long a state waits for an instance, unless `state_ttl` is longer.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(600);
 
+/// Begins the reason of a failure that a node broadcasts for a waiting state, so that callers' nodes recognise it.
+pub(crate) const STATE_WAITS: &str = "its state waits: ";
+
 /// The pause before the next try on this node. It doubles with each failure.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(8);
@@ -64,7 +67,12 @@ impl Migrations {
     }
 
     pub(crate) fn waiting_state(&self) -> Option<WaitingState<'_>> {
-        let (source, count) = self.sources.first_waiting()?;
+        let mut retried = self
+            .retrying
+            .iter()
+            .filter_map(|sequence| self.taker(*sequence)?.inherited_state.as_ref());
+        let source = self.sources.first_waiting().or_else(|| retried.next())?;
+        let count = self.sources.waiting_len() + self.retrying.len();
         Some(WaitingState { id: &source.key.id, reason: &source.wait.as_ref()?.reason, count })
     }
 

@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
 use super::Placement;
 use super::targets::targets;
@@ -83,10 +83,23 @@ impl Placement {
         let claims = site.claims(record);
         let wanted = self.target_inputs(site, &subject, &claims);
 
-        match targets(&wanted, &claims).first() {
-            Some(target) if **target == site.me.node => None,
-            Some(target) => self.closed_reason(site, target, &subject.spec?.kind).cloned(),
-            None => self.unreadable_reason_on(site, wanted.owners.first()?, key),
+        let (node, reason) = match targets(&wanted, &claims).first().copied() {
+            Some(target) if *target == site.me.node => return None,
+            Some(target) => (target, self.closed_reason(site, target, &subject.spec?.kind)?.clone()),
+            None => {
+                let owner = *wanted.owners.first()?;
+                (owner, self.unreadable_reason_on(site, owner, key)?)
+            }
+        };
+        Some(format_smolstr!("node `{node}` does not take the child: {reason}"))
+    }
+
+    /// Why `node` refuses the child. A child that tries again counts as refused, since it is likely to fail again.
+    pub(super) fn lasting_refusal(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
+        let refusal = self.refusals.of_kind(site, node, &site.registry.winner(key)?.spec.kind);
+        match refusal.filter(|refusal| refusal.is_whole || refusal.names(&key.id)) {
+            Some(refusal) => Some(refusal.reason.clone()),
+            None => self.refusal_of(site, node, key),
         }
     }
 
@@ -124,14 +137,8 @@ impl Placement {
         }
 
         let with_reason = |node: &NodeId| {
-            // A child that tries again is likely to fail again.
-            let refusal = self
-                .refusals
-                .of_kind(site, node, kind)
-                .filter(|it| it.is_whole || it.names(&key.id));
-            let reason = refusal
-                .map(|refusal| refusal.reason.clone())
-                .or_else(|| self.refusal_of(site, node, key))
+            let reason = self
+                .lasting_refusal(site, node, key)
                 .or_else(|| self.unreadable_reason_on(site, node, key))?;
             Some((node.clone(), reason))
         };

@@ -217,7 +217,11 @@ impl Placement {
         let refusal = || {
             // A node on which the move has failed tries again, so its refusal only explains a timeout.
             let node = to.filter(|node| is_late || outcome.is_none() && !self.refuses_for_now(site, node, &key))?;
-            let reason = self.refusal_of(site, &node, &key)?;
+            let reason = if is_late {
+                self.lasting_refusal(site, &node, &key)
+            } else {
+                self.refusal_of(site, &node, &key)
+            }?;
             Some(Err(SteerError::Unreadable { id: key.id.clone(), node, reason }))
         };
 

@@ -217,7 +217,7 @@ impl Trouble {
 
     pub(super) fn record_slowness(&mut self, now: Time, key: &Key) {
         if self.failures.is_empty() {
-            self.reason = format_smolstr!("a callback of `{}` has taken over {SLOW_CALLBACK:?} there", key.id);
+            self.reason = format_smolstr!("a callback of `{}` has taken over {SLOW_CALLBACK:?}", key.id);
         }
         if !self.has_failed(key) {
             self.close(now);
@@ -312,9 +312,6 @@ impl Trouble {
             Search::Exhausted => self.next_failed_child(facts),
         };
 
-        // A try would stop a child that is still coming back from the last one. Only a start that hangs must give way.
-        let next = next.filter(|key| self.pause == MAX_PAUSE || !is_starting_elsewhere(site, key));
-
         self.retry = match next {
             Some(key) => {
                 self.last_tried = Some(key.clone());
@@ -367,17 +364,17 @@ impl Trouble {
         let last = self.last_tried.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let later = self.failures.range::<Key, _>((last, Bound::Unbounded));
         let mut children = later.chain(&self.failures).map(|(key, _)| key);
-        children.find(|key| !placement.moves_to_stand_in(site, key)).cloned()
+
+        // A start that hangs on the stand-in must give way in the end.
+        let has_waited = self.pause == MAX_PAUSE && !is_any_member_leaving(site);
+        children
+            .find(|key| has_waited || !placement.moves_to_stand_in(site, key))
+            .cloned()
     }
 }
 
 fn is_any_member_leaving(site: &Site) -> bool {
     site.view.members().values().any(|seat| seat.phase == Phase::Leaving)
-}
-
-fn is_starting_elsewhere(site: &Site, key: &Key) -> bool {
-    let is_starting = |row: &Row| row.state == RowState::Starting && !row.awaits_restart();
-    site.registry.peer_rows(key).any(is_starting)
 }
 
 /// Whether the child's successor has started here, or its predecessor has ceased to serve.

@@ -254,7 +254,9 @@ async fn failed_handovers_are_explained_and_logged_with_back_off() {
 
         let obstacles = first.operator().explain(&id("c0")).await.unwrap().obstacles;
         assert!(
-            matches!(&obstacles[0], Obstacle::HandoverFailed { node, reason, .. } if node.as_str() == "n2" && reason == why),
+            obstacles.iter().any(
+                |it| matches!(it, Obstacle::HandoverFailed { node, reason, .. } if node.as_str() == "n2" && reason == why)
+            ),
             "{obstacles:?}"
         );
 

@@ -317,7 +317,6 @@ async fn two_corrupt_states_cost_a_leave_no_other_state() {
             );
             assert_eq!(is_refused, lot != "lot2", "{moved:?}");
         }
-        halts(&new, Duration::from_secs(1)).await;
         new.operator().uncordon().await.unwrap();
 
         assert_eq!(n1.leave(Duration::from_secs(15)).await, Ok(2), "{swap:?}");

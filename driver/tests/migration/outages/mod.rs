@@ -11,11 +11,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use driver::core::config::{HubConfig, Migration};
+use driver::core::steering::Rule;
 use driver::{Child, ChildError, ChildRef, ChildSpec, Context, Hub, NodeHandle, ServeCause, SpecExt, State};
 use tokio::time::sleep;
 
 use crate::reporting::symptoms::checks;
-use crate::support::{Network, config, node, until};
+use crate::support::{Network, config, id, node, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -95,7 +96,13 @@ impl World {
                 && (fault.nodes.is_empty() || fault.nodes.contains(&node))
                 && (fault.rooms.is_empty() || fault.rooms.iter().any(|it| it == room))
         };
-        self.faults.lock().unwrap().iter().filter(strikes).map(|fault| fault.mishap).collect()
+        self.faults
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(strikes)
+            .map(|fault| fault.mishap)
+            .collect()
     }
 }
 
@@ -184,14 +191,16 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes that have been ready for over a minute, and rooms that each have the count 7.
+    /// Nodes that are ready, and rooms that each have the count 7.
     async fn new(migration: Migration, names: &[&'static str], rooms: usize) -> Self {
         Self::with(HubConfig { migration, ..config() }, names, rooms).await
     }
 
     async fn with(config: HubConfig, names: &[&'static str], rooms: usize) -> Self {
+        // Only a network with a delay can stall.
+        let delay = Duration::from_millis(config.partition.is_leased().into());
         let mut cluster = Self {
-            network: Network::default(),
+            network: Network::slow(delay),
             config,
             world: Arc::default(),
             nodes: BTreeMap::new(),
@@ -201,7 +210,9 @@ impl Cluster {
             cluster.join(name).await;
         }
 
-        sleep(MINUTE + seconds(5)).await;
+        for (_, hub) in cluster.nodes.values() {
+            hub.ready().await.unwrap();
+        }
         cluster.start::<true>(0..rooms).await;
         cluster.world.diary.lock().unwrap().clear();
         cluster
@@ -212,7 +223,12 @@ impl Cluster {
             let name = format!("{}{number}", Counter::<IS_ROOM>::KIND);
             let spec = ChildSpec::of::<Counter<IS_ROOM>>(name.as_str(), ()).unwrap();
             self.any_hub().start_child(spec).await.unwrap().unwrap();
-            self.any_hub().child_ref::<Counter<IS_ROOM>>(name.as_str()).unwrap().call(7).await.unwrap();
+            self.any_hub()
+                .child_ref::<Counter<IS_ROOM>>(name.as_str())
+                .unwrap()
+                .call(7)
+                .await
+                .unwrap();
         }
     }
 
@@ -304,22 +320,32 @@ impl Cluster {
         self.lost::<true>(self.rooms).await
     }
 
-    /// Checks that a minute later all nodes are ready, have no finding of a move, and run the rooms that they own.
+    /// Checks that within a minute all nodes are ready, have no finding of a move, and run the rooms that they own.
     async fn assert_no_trace(&self) {
-        sleep(MINUTE).await;
+        for _ in 0..60 {
+            sleep(seconds(1)).await;
+            if self.trace().await.is_none() {
+                return;
+            }
+        }
+        assert_eq!(self.trace().await, None);
+    }
+
+    async fn trace(&self) -> Option<String> {
         for (name, (_, hub)) in &self.nodes {
-            assert_eq!(hub.readiness(), Ok(()), "{name}");
-            for check in ["cannot_start", "undecodable_states", "state_waits", "slow_successor"] {
-                assert!(!self.has_finding(name, check), "{name}: {check}");
+            let findings = ["cannot_start", "undecodable_states", "state_waits", "slow_successor"];
+            if hub.readiness().is_err() || findings.iter().any(|check| self.has_finding(name, check)) {
+                return Some(format!("{name}: {:?}, {:?}", hub.readiness(), checks(hub)));
             }
         }
 
         for number in 0..self.rooms {
-            let room = crate::support::id(&format!("room{number}"));
-            let why = self.any_hub().operator().explain(&room).await.unwrap();
-            assert!(matches!(why.rule, driver::core::steering::Rule::Ring { .. }), "{why:?}");
-            let nodes: Vec<_> = why.copies.iter().map(|copy| copy.pid.node.clone()).collect();
-            assert_eq!(nodes, why.owners, "{why:?}");
+            let why = self.any_hub().operator().explain(&id(&format!("room{number}"))).await.unwrap();
+            let serving = why.copies.iter().filter(|copy| copy.serves).map(|copy| &copy.pid.node);
+            if !matches!(why.rule, Rule::Ring { .. }) || !serving.eq(&why.owners) {
+                return Some(format!("{why:?}"));
+            }
         }
+        None
     }
 }

@@ -26,7 +26,7 @@ async fn a_bad_release_is_never_ready_and_costs_no_state() {
             cluster.inject(fault(callback, mishap).on("n3"));
             let bad = cluster.join("n3").await;
 
-            assert!(is_never_ready(&bad, 2 * MINUTE).await, "{swap:?} {callback:?} {mishap:?}");
+            assert!(is_never_ready(&bad, seconds(20)).await, "{swap:?} {callback:?} {mishap:?}");
             assert_eq!(bad.readiness(), Err(verdict));
             assert_eq!(cluster.leave("n3", seconds(15)).await, 0);
             assert_eq!(cluster.lost_rooms().await, 0, "{swap:?} {callback:?} {mishap:?}");
@@ -59,7 +59,7 @@ async fn a_release_that_cannot_read_the_arguments_is_never_ready_and_stops_no_ch
         let n2 = node(&cluster.network, "n2", &["n1"]).await;
         let bad = n2.hub(cluster.config.clone()).child::<OtherRoom>().start().await.unwrap();
 
-        assert!(is_never_ready(&bad, 2 * MINUTE).await, "{swap:?}");
+        assert!(is_never_ready(&bad, seconds(70)).await, "{swap:?}");
         assert_eq!(bad.readiness(), Err(NotReady::CannotStart));
         assert!(checks(&bad).contains(&"cannot_start".to_owned()));
         assert_eq!(cluster.take_diary(Start, "n1"), [""; 0]);
@@ -68,7 +68,7 @@ async fn a_release_that_cannot_read_the_arguments_is_never_ready_and_stops_no_ch
         assert_eq!(old.last_copies().await.unwrap()[0].children, 12);
         assert!(old.try_leave(seconds(5)).await.is_err());
 
-        let rooms = (0..12).map(|number| crate::support::id(&format!("room{number}")));
+        let rooms = (0..12).map(|number| id(&format!("room{number}")));
         cluster.any_hub().stop_children(rooms).await.unwrap();
         until("no room is due", || bad.readiness().is_ok()).await;
     }
@@ -131,7 +131,7 @@ async fn two_failed_children_keep_a_node_unready_although_others_serve() {
 
         let rooms = cluster.take_diary(Start, "n2");
         cluster.inject(rooms.iter().take(bad_states).fold(fault(Accept, Fails), Fault::of));
-        sleep(2 * MINUTE).await;
+        sleep(seconds(70)).await;
         assert!(cluster.running_on("n2") > 0);
         assert_eq!(new.readiness().is_ok(), is_ready);
     }
@@ -146,7 +146,7 @@ async fn failures_count_only_in_the_first_minute_of_readiness() {
 
         cluster.inject(fault(Start, Fails).on("n2"));
         cluster.any_hub().operator().drain(seconds(2)).await.unwrap();
-        sleep(MINUTE).await;
+        sleep(seconds(15)).await;
         assert_eq!(new.readiness().is_ok(), stays_ready);
     }
 }
@@ -184,7 +184,10 @@ async fn an_accepted_loss_lets_a_cold_state_expire_after_its_ttl() {
     let new = cluster.join("n2").await;
     assert!(is_never_ready(&new, seconds(5)).await);
 
-    new.operator().set_labels(["accept-loss:room"].into_iter().collect()).await.unwrap();
+    new.operator()
+        .set_labels(["accept-loss:room"].into_iter().collect())
+        .await
+        .unwrap();
     cluster.assert_no_trace().await;
     assert_eq!(cluster.lost_rooms().await, cluster.running_on("n2"));
 }

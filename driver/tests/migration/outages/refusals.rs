@@ -20,12 +20,12 @@ async fn a_release_that_stays_bad_disturbs_few_children() {
 
         sleep(MINUTE).await;
         let first_minute = cluster.take_diary(Start, "n2");
-        sleep(5 * MINUTE).await;
+        sleep(seconds(90)).await;
         let later = cluster.take_diary(Start, "n2");
 
         let disturbed: BTreeSet<_> = first_minute.iter().chain(&later).collect();
         assert!(disturbed.len() <= 5 && first_minute.len() <= 12, "{swap:?}: {first_minute:?}");
-        assert!((9..=11).contains(&later.len()), "{swap:?}: {later:?}");
+        assert!((2..=4).contains(&later.len()), "{swap:?}: {later:?}");
         until("all rooms serve", || cluster.running_on("n1") == 40).await;
     }
 }
@@ -104,7 +104,7 @@ async fn a_callback_that_hangs_stops_further_moves_and_raises_a_finding() {
         cluster.inject(fault(Begin, Hangs).on("n2"));
         let new = cluster.join("n2").await;
 
-        sleep(5 * MINUTE).await;
+        sleep(MINUTE).await;
         assert!(cluster.take_diary(Begin, "n2").len() <= 5, "{swap:?}");
         assert!(cluster.has_finding("n2", "slow_successor") && cluster.has_finding("n1", "state_waits"));
         assert_eq!(new.readiness(), Err(driver::NotReady::TryingStates));

@@ -8,7 +8,6 @@ use driver::leaving::leave_without_signals;
 use super::Callback::{Accept, Begin, Prepare, Start};
 use super::Mishap::{Fails, FailsAfter, Hangs, Panics, Takes};
 use super::*;
-use crate::support::id;
 
 #[tokio::test(start_paused = true)]
 async fn an_outage_during_a_join_costs_no_state_and_leaves_no_trace() {
@@ -18,7 +17,7 @@ async fn an_outage_during_a_join_costs_no_state_and_leaves_no_trace() {
                 let mut cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
                 cluster.inject(fault(callback, mishap));
                 cluster.join("n2").await;
-                sleep(seconds(45)).await;
+                sleep(seconds(35)).await;
                 assert_eq!(cluster.running_on("n2"), 0);
 
                 cluster.heal();
@@ -34,6 +33,7 @@ async fn a_leave_outlasts_an_outage_and_the_other_nodes_stay_ready() {
     for swap in [hot(), cold()] {
         for is_forced in [true, false] {
             let mut cluster = Cluster::new(swap.clone(), &["n1", "n2", "n3", "n4"], 30).await;
+            sleep(MINUTE + seconds(1)).await;
             cluster.inject(fault(Begin, Fails));
             cluster.heal_after(seconds(10));
 
@@ -45,7 +45,10 @@ async fn a_leave_outlasts_an_outage_and_the_other_nodes_stay_ready() {
                     assert_eq!(leave_without_signals(&leaver, seconds(15)).await, Ok(()));
                 }
             };
-            let unready = cluster.nodes.values().map(|(_, hub)| Box::pin(hub.readiness_when(|now| now.is_err())));
+            let unready = cluster
+                .nodes
+                .values()
+                .map(|(_, hub)| Box::pin(hub.readiness_when(|now| now.is_err())));
             tokio::select! {
                 () = leave => {}
                 (why, ..) = futures_util::future::select_all(unready) => panic!("{why:?}"),
@@ -173,7 +176,13 @@ async fn callers_learn_why_a_state_waits_and_an_operator_can_drop_it() {
         assert!(cluster.has_finding("n1", "state_waits"));
 
         for node in ["n1", "n2"] {
-            let error = cluster.hub(node).child_ref::<Room>(room.as_str()).unwrap().call(0).await.unwrap_err();
+            let error = cluster
+                .hub(node)
+                .child_ref::<Room>(room.as_str())
+                .unwrap()
+                .call(0)
+                .await
+                .unwrap_err();
             assert!(matches!(error, driver::CallError::Refused(Refusal::NotServing(..))), "{error}");
             assert!(error.to_string().contains("waits on node `n1`: panicked: the database is away"), "{error}");
             assert!(!error.may_have_been_handled());
@@ -260,7 +269,7 @@ async fn states_that_were_kept_through_a_lock_outlast_an_outage() {
     sleep(seconds(10)).await;
     cluster.network.stall(false);
 
-    sleep(2 * MINUTE).await;
+    sleep(MINUTE).await;
     assert!(cluster.has_finding("n1", "state_waits"));
     cluster.heal();
     cluster.assert_no_trace().await;

@@ -90,6 +90,9 @@ async fn a_start_can_await_the_readiness_of_its_own_node() {
 
         // The next try must not wait for the end of the verdict, which only that try can bring.
         cluster.world.faults.lock().unwrap().pop();
-        timeout(seconds(2), new.readiness_when(|now| now.is_ok())).await.unwrap().unwrap();
+        timeout(seconds(2), new.readiness_when(|now| now.is_ok()))
+            .await
+            .unwrap()
+            .unwrap();
     }
 }
