@@ -46,8 +46,7 @@ impl Hub {
             }
         };
         self.migrations.note_instance_start(step.now, &self.site, key, sequence, act);
-        self.trials
-            .instance_starts(step.now, &self.site, key, &spec.kind, sequence, act);
+        self.trials.instance_starts(step.now, key, &spec.kind, sequence, act);
 
         let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), token);
         let role = self.site.config().redundancy.first_role();

@@ -521,3 +521,30 @@ fn withdrawn_offers_are_not_merged() {
     moves.withdraw_offer(2, &target(5));
     assert_eq!([(); 3].map(|()| moves.next_offer(1)), [Some(offer(7)), Some(offer(5)), None]);
 }
+
+#[test]
+fn waiting_states_hold_no_place_until_they_fill_the_memory_of_a_lock() {
+    let mut config = crate::config::HubConfig::new(crate::id::HubId::new("hub").unwrap());
+    config.concurrent_moves = 1;
+    let mut kept = freezing();
+    kept.stage = Stage::Kept;
+    kept.set_snapshot(Bytes::from(vec![0; MAX_KEPT_BYTES / 128]));
+
+    let mut moves = Migrations::default();
+    for sequence in 0..128 {
+        assert!(moves.has_room_in(&config, MoveBudget::Snapshot));
+        moves.add_source(sequence, kept.clone());
+        moves.record_failed_try(at(0), sequence, "no connection".into());
+    }
+    assert!(!moves.has_room_in(&config, MoveBudget::Snapshot));
+}
+
+#[test]
+fn a_standby_frees_its_place_when_it_begins_to_serve() {
+    let mut moves = Migrations::default();
+    moves.add_taker(1, Taker::standby(key("a"), false, 0, at(10_000)));
+    assert!(!moves.may_stand_by(1, false));
+
+    moves.standby_begins(&key("a"), 1);
+    assert!(moves.may_stand_by(1, false));
+}

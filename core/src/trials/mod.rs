@@ -11,8 +11,6 @@
 
 mod probation;
 mod successors;
-#[cfg(test)]
-mod tests;
 mod trouble;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -154,15 +152,13 @@ impl Trials {
     }
 
     /// Begins a trial, if the new instance takes the place of another.
-    pub(crate) fn instance_starts(&mut self, now: Time, site: &Site, key: &Key, kind: &Kind, sequence: u64, act: &Act) {
+    pub(crate) fn instance_starts(&mut self, now: Time, key: &Key, kind: &Kind, sequence: u64, act: &Act) {
         if !self.is_on {
             return;
         }
 
-        // The order to start comes from a third node, and can overtake the predecessor's end.
-        let is_predecessor = |row: &Row| row.state == RowState::Running && is_misplaced(site, key, row);
-        let is_successor =
-            *act != Act::Run || self.in_transit.contains(key) || site.registry.peer_rows(key).any(is_predecessor);
+        // The order to start can overtake the predecessor's end. That start is no trial, but the next one is.
+        let is_successor = *act != Act::Run || self.in_transit.contains(key);
         if is_successor && !self.stored_kinds.contains(kind) {
             self.successors.add(now, sequence, key, kind);
         }

@@ -46,8 +46,16 @@ impl Moving {
 
     /// Like `at_rest`, with a custom child spec.
     pub(crate) fn of(names: &[&str], migration: Migration, child: ChildSpec) -> Self {
-        let config = HubConfig { migration, ..HubConfig::new(hub_id()) };
+        Self::with(names, HubConfig { migration, ..HubConfig::new(hub_id()) }, child)
+    }
+
+    pub(crate) fn with(names: &[&str], config: HubConfig, child: ChildSpec) -> Self {
+        let needs_leases = config.partition.is_leased();
         let mut world = World::with(names, config);
+        if needs_leases {
+            world.run_for(15_000);
+        }
+
         world.start("n1", vec![child], Default::default()).unwrap();
         let from = world.live.keys().next().unwrap().1.as_str().to_owned();
         let to = if from == "n1" { "n2" } else { "n1" }.to_owned();
@@ -148,6 +156,7 @@ impl Moving {
                 Effect::GiveState { state, why, .. } => {
                     format!("give {}{}", state.len(), if why == StateUse::Handover { "" } else { " merge" })
                 }
+                Effect::BeginServing { .. } => "begin".to_owned(),
                 Effect::Serve { .. } => "serve".to_owned(),
                 Effect::Deliver { payload, .. } => format!("deliver {}", String::from_utf8_lossy(&payload)),
                 _ => continue,

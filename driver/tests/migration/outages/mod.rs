@@ -161,7 +161,7 @@ impl<const IS_ROOM: bool> Child for Counter<IS_ROOM> {
     }
 
     async fn handle(&mut self, amount: u32, _: &mut Context<Self>) -> u32 {
-        self.0 += amount;
+        self.0 = self.0.checked_add(amount).expect("the count overflows");
         self.0
     }
 

@@ -50,6 +50,21 @@ async fn children_without_handover_start_again_where_they_were() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_restart_after_a_finished_move_is_no_trial() {
+    for swap in [Migration::hot_swap(), Migration::cold_swap()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
+        cluster.join("n2").await;
+        let room = cluster.first(Start, "n2").await;
+        sleep(seconds(2)).await;
+
+        cluster.inject(fault(Start, Fails));
+        cluster.room(&room).call(u32::MAX).await.unwrap_err();
+        sleep(seconds(2)).await;
+        assert!(!cluster.has_finding("n2", "cannot_start"), "{swap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_children_start_elsewhere_and_follow_later() {
     for swap in all_swaps() {
         let mut cluster = Cluster::new(swap.clone(), &["n1"], 10).await;
