@@ -77,6 +77,7 @@ fn a_successor_yields_to_a_copy_that_has_resumed_during_its_callback() {
     let mut moving = beginning("divergence");
     isolate_successor(&mut moving);
     moving.old(BEGUN);
+    moving.drops_aborts = true;
     heal(&mut moving);
     assert_eq!(moving.take_effects(), ["old: begin", "old: serve"]);
 

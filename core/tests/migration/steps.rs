@@ -21,6 +21,8 @@ pub(crate) struct Moving {
     pub(crate) seen: Vec<(String, Effect)>,
     /// Whether the receiver's progress reports (`HandoverStep::Ack`) are dropped.
     pub(crate) drops_acks: bool,
+    /// Whether the sender's `HandoverStep::Abort` is lost.
+    pub(crate) drops_aborts: bool,
     /// Whether receivers answer every offered state as if they had no room for it.
     pub(crate) busy: bool,
     pub(crate) from: String,
@@ -59,7 +61,15 @@ impl Moving {
         world.start("n1", vec![child], Default::default()).unwrap();
         let from = world.live.keys().next().unwrap().1.as_str().to_owned();
         let to = if from == "n1" { "n2" } else { "n1" }.to_owned();
-        Self { world, seen: Vec::new(), drops_acks: false, busy: false, from, to }
+        Self {
+            world,
+            seen: Vec::new(),
+            drops_acks: false,
+            drops_aborts: false,
+            busy: false,
+            from,
+            to,
+        }
     }
 
     /// Requests the child's move to `to`, as an operator would.
@@ -84,6 +94,9 @@ impl Moving {
             match effect {
                 Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
                     if self.drops_acks && matches!(body, HubMessage::Handover { step: HandoverStep::Ack { .. }, .. }) {
+                        continue;
+                    }
+                    if self.drops_aborts && matches!(body, HubMessage::Handover { step: HandoverStep::Abort, .. }) {
                         continue;
                     }
                     self.world.wires.push_back((me.clone(), to, body));

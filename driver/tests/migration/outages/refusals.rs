@@ -58,6 +58,7 @@ async fn a_restart_after_a_finished_move_is_no_trial() {
         sleep(seconds(2)).await;
 
         cluster.inject(fault(Start, Fails));
+        cluster.room(&room).call(1).await.unwrap();
         cluster.room(&room).call(u32::MAX).await.unwrap_err();
         sleep(seconds(2)).await;
         assert!(!cluster.has_finding("n2", "cannot_start"), "{swap:?}");
