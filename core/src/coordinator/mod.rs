@@ -49,6 +49,8 @@ mod status;
 mod steer;
 mod step;
 mod streams;
+#[cfg(test)]
+mod tests;
 mod timers;
 mod trials;
 mod view;

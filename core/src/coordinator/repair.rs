@@ -175,6 +175,7 @@ impl Hub {
             self.warn_if_closed_unseen(&theirs, key, *dot);
         }
 
+        // All starts of a child go together, so that none of them becomes the winner in between.
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
             self.undeclare(step, &starts[0].0, &dots);

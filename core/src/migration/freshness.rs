@@ -2,6 +2,9 @@
 //! uses or drops each state that it has kept. A state is *unproven* until then. This node also answers the same
 //! question for other nodes.
 
+#[cfg(test)]
+mod tests;
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -63,6 +66,7 @@ impl FreshnessProof {
 
     /// Records a loss of quorum. If states are still unproven from an earlier loss, `baseline` keeps its older view.
     pub(super) fn quorum_lost(&mut self) {
+        // Other nodes may serve during this lock, so the reports so far prove nothing.
         self.inquiry = None;
         if self.unproven.is_empty() {
             self.baseline.clone_from(&self.last_complete_view);
@@ -76,6 +80,7 @@ impl FreshnessProof {
 
     pub(super) fn add_unproven(&mut self, sequence: u64, committed: Option<InstanceRef>) {
         let known = self.unproven.entry(sequence).or_default();
+        // A second lock finds no transfer any more, but the standby of the first may still have served.
         *known = committed.or(known.take());
     }
 
@@ -121,6 +126,7 @@ impl Migrations {
     /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
     /// acknowledge it.
     pub(crate) fn note_confirming_view(&mut self, now: Time, site: &Site, asker: &Member, ballot: u64) {
+        // Recording any other view would make this node a witness of ballots that it has not seen.
         let agrees = ballot > 0 && site.view.has_member(asker) && site.quorum().own_mark().is_some();
         if agrees && site.quorum().verdict(now) == Verdict::Held {
             // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
@@ -131,6 +137,7 @@ impl Migrations {
 
     /// Records the current view once this node has seen all members acknowledge it.
     pub(crate) fn note_complete_view(&mut self, site: &Site, work: &mut Work) {
+        // A baseline from before this view would outlast a history that the settings clear.
         self.proof.last_complete_view = None;
 
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
@@ -198,10 +205,12 @@ impl Migrations {
     /// Takes the requests for this node's history that it can answer now: each asker, with the ballot after which to
     /// report.
     pub(crate) fn take_history_requests(&mut self, site: &Site) -> Vec<(Member, u64)> {
+        // In an incomplete view a start may still be missing from the history.
         if self.proof.history_requests.is_empty() || !site.view.is_complete() {
             return Vec::new();
         }
 
+        // A report for another view would judge by other members whether it is whole.
         let asked = core::mem::take(&mut self.proof.history_requests)
             .into_iter()
             .filter(|(_, (view, _))| *view == site.view.id());
@@ -240,6 +249,7 @@ impl Migrations {
     pub(crate) fn advance_recovery(&mut self, step: &mut Step<'_>, site: &Site, work: &mut Work) {
         self.advance_outage(step.now, site, work);
         self.adopt_quorum_epoch(site);
+        // In an incomplete view, or without a lease, another node may still start the child unseen.
         if self.proof.unproven.is_empty() || !site.view.is_complete() || site.quorum().is_locked() {
             self.proof.inquiry = None;
             return;
@@ -247,6 +257,7 @@ impl Migrations {
 
         let view = site.view.id();
         let now = step.now;
+        // The members of another view may have served without this node in between.
         let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
         let until = now + site.config().stop_timeout + REPORT_TIMEOUT;
         let new = || HistoryInquiry { view, reports: SmallMap::new(), ask_at: now, until, evidence: None };
@@ -275,6 +286,7 @@ impl Migrations {
     /// Asks the members that have not reported. Returns the evidence once all have reported, or empty evidence if
     /// the time is up or no proof is possible.
     fn collect_reports(&self, step: &mut Step<'_>, site: &Site, inquiry: &mut HistoryInquiry) -> Option<Evidence> {
+        // A member that never reports proves nothing, so the states are dropped.
         let baseline = self.proof.baseline.as_ref().filter(|_| step.now < inquiry.until);
         let Some((baseline, rule)) = baseline.zip(leased_rule(site.quorum())) else { return Some(Evidence::default()) };
         let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
@@ -295,6 +307,8 @@ impl Migrations {
     }
 
     pub(crate) fn history_reported(&mut self, site: &Site, from: &NodeId, view: (u64, u64), history: WireHistory) {
+        // Only the members of the question's view are witnesses, and a late report may lack later starts. A report
+        // that follows the evidence would never be read.
         let member = site.view.members().contains_key(from).then(|| site.process_of(from));
         let inquiry = self.proof.inquiry.as_mut();
         if let Some((inquiry, member)) = inquiry.filter(|it| it.view == view && it.evidence.is_none()).zip(member) {
@@ -313,6 +327,7 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let proof = &self.proof;
         let committed = proof.unproven.get(&sequence)?.clone();
+        // A state must not go to a successor while its instance may still work.
         let is_ending = site
             .supervisor
             .get(sequence)

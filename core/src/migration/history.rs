@@ -55,6 +55,7 @@ impl History {
     pub(super) fn record_confirmed_view(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
         self.gapless_after_ballot.get_or_insert(ballot);
         if let Some(last) = self.views.back_mut().filter(|last| last.members == members) {
+            // Requests may overtake each other. Under a lower ballot, a report would leave the view out.
             last.ballot = last.ballot.max(ballot);
             return;
         }
@@ -83,6 +84,7 @@ impl History {
     /// Records that an instance may serve. The start is recorded under the view that authorized it: the last one that
     /// all members acknowledged.
     pub(super) fn record_start(&mut self, child: u64, sequence: u64) {
+        // A later view that is only being confirmed may include the asker, and would hide the start from it.
         let Some(view) = self.views.iter_mut().rfind(|view| view.completed) else { return };
         let Some(started) = &mut view.started else { return };
         started.entry(child).or_insert(sequence);
@@ -132,6 +134,7 @@ impl History {
     /// number) of the last view that was complete at `asker`. `reports` returns whether a given member also sends
     /// `asker` a report.
     pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
+        // A forgotten view, a view without recorded starts, and a member that does not report may each hide a start.
         let mut is_whole = self.evicted_ballot <= since;
         let mut started = BTreeSet::new();
         for view in self.views_without(asker, since) {
@@ -141,6 +144,7 @@ impl History {
         is_whole &= started.len() <= limits::BATCH;
 
         WireHistory {
+            // A node that has restarted since may have confirmed views that it no longer remembers.
             reaches_back: self.gapless_after_ballot.is_some_and(|first| first <= since),
             is_whole,
             started: started.into_iter().filter(|_| is_whole).collect(),

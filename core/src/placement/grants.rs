@@ -97,6 +97,7 @@ impl Grants {
         start: Option<Dot>,
         decision: &[Grant],
     ) -> ShortList<ContradictedGrant> {
+        // A withdrawn grant never stands again, because its member drops it when the withdrawal arrives.
         let stands = |one: &PendingGrant| {
             one.withdrawal_op.is_none() && Some(one.start) == start && decision.contains(&one.grant)
         };
@@ -145,6 +146,7 @@ impl Grants {
     /// Stores a received grant, or removes it if `grant` is `None`. Returns false for a duplicate.
     pub(super) fn receive(&mut self, key: &Key, home: &NodeId, number: u64, grant: Option<ReceivedGrant>) -> bool {
         let party = self.peers.entry(home.clone()).or_default();
+        // A repeat must not bring back a grant that was withdrawn or carried out.
         if number <= party.last_received_number {
             return false;
         }
@@ -183,6 +185,7 @@ impl Placement {
     /// Handles a member's report of a new instance state (`claim`): drops the pending grant to that member if it was
     /// issued for a different state.
     pub(crate) fn claim_reported(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
+        // Another member's report, or a repeat of the same state, leaves the grant valid at its receiver.
         self.grants
             .drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
     }
@@ -190,6 +193,7 @@ impl Placement {
     /// Handles a member's report that its instance `sequence` is gone: drops the pending grant that refers to that
     /// instance.
     pub(crate) fn claim_removed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
+        // The late removal of an earlier instance leaves a grant for the next instance valid.
         let its = |grant: &Grant| grant.to == *by && grant.claim.is_some_and(|claim| claim.sequence == sequence);
         self.grants.drop_pending(key, |pending| its(&pending.grant));
     }
@@ -200,6 +204,7 @@ impl Placement {
         while let Some(party) = self.grants.peers.get_mut(by)
             && let Some((number, key)) = party.unacked_withdrawals.pop_front_if(|(number, _)| *number <= upto)
         {
+            // The withdrawn grant may have ended by itself, and a newer one may have taken its place.
             if self.grants.drop_pending(&key, |pending| pending.withdrawal_op == Some(number)) {
                 keys.push(key);
             }

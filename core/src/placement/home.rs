@@ -67,6 +67,7 @@ impl Site {
     }
 
     pub(crate) fn may_decide(&self, key: &Key) -> bool {
+        // In an incomplete view some claims may be missing, and a locked node may have been replaced as the home.
         self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum().is_locked()
     }
 
@@ -87,6 +88,7 @@ impl Site {
             ),
         };
 
+        // A lost member's row stays until it is swept, but its copy no longer counts.
         record
             .rows()
             .iter()
@@ -140,6 +142,7 @@ impl Placement {
 
         let own = decision.act_of(&site.me.node);
         if !site.view.is_complete() {
+            // Continuity rules out a second start only. Any other act needs the claims of all members.
             return own.filter(|act| *act == Act::Run && site.rules_out_other_grants(key));
         }
 
@@ -169,6 +172,7 @@ impl Placement {
         decision: &Decision,
     ) -> bool {
         let others = self.grants.contradicted_by(key, decision.start, &decision.grants);
+        // A second withdrawal would put off the acknowledgement that frees the child.
         for grant in others.iter().filter(|grant| !grant.is_withdrawn) {
             // A grant without an action is a withdrawal.
             send_grant(site, outbox, key, grant.start, grant.to.clone(), None, None);
@@ -181,6 +185,7 @@ impl Placement {
 
     /// Whether this node is the child's home, and has decided to make its own copy active now.
     pub(crate) fn promotes_itself(&self, site: &Site, key: &Key) -> bool {
+        // A missing claim, a missed pin or a pending grant could each make a second copy active.
         if site.config().redundancy.model() != Model::ActivePassive || !site.may_decide(key) || site.is_stale(key) {
             return false;
         }

@@ -28,6 +28,8 @@ mod refusals;
 mod sabotage;
 mod steer;
 mod targets;
+#[cfg(test)]
+mod tests;
 mod unfit;
 
 #[cfg(any(test, feature = "buggify"))]

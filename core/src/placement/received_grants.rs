@@ -46,6 +46,7 @@ impl Placement {
         start: Dot,
         grant: &WireGrant,
     ) {
+        // The home of another view has forgotten the grant, and the home of this view may start the child elsewhere.
         let holds = grant.view == view.id() && view.home(key.hash) == Some(from);
         reached!(GrantOfOtherView, if !holds);
         let received = grant.act.clone().map(|act| ReceivedGrant { start, claim: grant.claim, act });
@@ -70,6 +71,7 @@ impl Placement {
             return None;
         }
 
+        // A grant for a start that is not the winner here waits: this node may not have received that start yet.
         (view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())
     }
 
@@ -116,6 +118,7 @@ impl Placement {
     /// Whether this node may keep its claim on a child in order to restart it. Giving the claim up is always safe: the
     /// member that places the child has it started again if any node may take a new copy.
     pub(crate) fn may_keep_claim(&self, site: &Site, key: &Key) -> bool {
+        // A restart needs no grant. So it must be ruled out wherever the home could start another copy.
         !site.quorum().is_locked()
             && site.owns(key)
             && !site.has_enough_remote_copies(key)

@@ -93,6 +93,7 @@ impl Quorum {
             };
         }
 
+        // These votes came from a quorum of the earlier names, which need not overlap with the quorums of this epoch.
         self.lease.discard_votes();
         let unlisted = names.is_none() || !self.admits_by_quorum();
         if self.admit_members(topology, unlisted) {
@@ -124,6 +125,7 @@ impl Quorum {
     fn admit_members(&mut self, topology: &Topology, unlisted: bool) -> bool {
         let had_name = self.names().contains(&topology.me.node);
         for (node, _) in topology.view.members().iter().filter(|(_, seat)| seat.counts_for_quorum()) {
+            // The view may lag behind the epoch, and must not bring back a name that the epoch has dropped.
             let is_admitted = match *node == topology.me.node {
                 true => self.standing == Standing::Counted && !self.is_surplus(node),
                 false => !self.awaits_name_list(topology, node),
@@ -253,6 +255,7 @@ impl Quorum {
     pub(crate) fn apply_size_reset(&mut self, step: &mut Step<'_>, topology: &Topology, size: u32) {
         self.memory.reset(size);
         self.reset_by_operator = true;
+        // The votes so far came from a quorum of the names before the reset.
         self.lease.discard_votes();
         self.admit_members(topology, true);
 
@@ -279,6 +282,8 @@ impl Quorum {
             .peers
             .get(&to.node)
             .is_some_and(|peer| peer.phase() == Some(Phase::Joining));
+        // A reset lets its receiver count without a quorum's history. A peer that has joined since needs no such
+        // exception, and a later epoch may have dropped the peer's name.
         if is_joining && *epoch == self.known().epoch && joining.contains(to) {
             step.send_priority(to, HubMessage::Reset(self.wire_memory(step.now)));
         }

@@ -168,6 +168,7 @@ impl Lease {
         }
 
         self.is_view_unconfirmed = matches!(purpose, RoundPurpose::Confirm(_));
+        // A round that began over a lease ago proves nothing: its voters may be in a view without this node by now.
         let is_recent = |asked: &Time| *asked + self.times.lease > now;
         self.round_starts.retain(is_recent);
         self.votes.retain(|_, asked| is_recent(asked));
@@ -223,6 +224,7 @@ impl Lease {
         let Some(&asked) = age.and_then(|age| self.round_starts.iter().nth_back(age)) else { return false };
         if answer.is_vote() {
             let last = self.votes.entry(from.clone()).or_insert(asked);
+            // Answers may overtake each other, and the later round gives the longer lease.
             *last = asked.max(*last);
         }
 
@@ -288,6 +290,7 @@ impl Lease {
         self.round_starts.clear();
         self.purpose = RoundPurpose::Renew;
         self.is_view_unconfirmed = false;
+        // Old votes would renew the lease without a round, and old answers would confirm a view.
         self.answers.clear();
         self.votes.clear();
     }
@@ -300,6 +303,7 @@ impl Lease {
         self.clear();
         self.until = until.map(|until| until.min(now + times.lease));
 
+        // A fence is counted from `at`, so a later `at` makes up for the shorter fence.
         for grant in self.granted.values_mut() {
             grant.at += sooner;
         }
@@ -320,6 +324,7 @@ impl Lease {
 
     /// Releases the lease for good, once this node serves nothing. Returns the number of its last round.
     pub(super) fn release(&mut self) -> u64 {
+        // The members stop waiting for this lease, so no vote that is still on its way may renew it.
         self.clear();
         self.is_released = true;
         self.round
@@ -332,6 +337,8 @@ impl Lease {
 
     /// Records that this node has granted `to` a lease in `round`.
     pub(super) fn grant(&mut self, to: &Member, round: u64, now: Time) {
+        // Neither value goes back. New times may have moved `at` ahead, and after a late request a late release would
+        // end a grant that is still in use.
         let (at, round) = self
             .granted
             .get(to)
@@ -366,6 +373,7 @@ impl Lease {
     /// if that time has passed. Forgets the grants that have run out.
     pub(super) fn fenced_at(&mut self, now: Time, members: impl Fn(&Member) -> bool) -> Option<Time> {
         let fence = self.times.fence;
+        // A member's grant stays, so that the promises on the disk do not change with each pause in its rounds.
         self.granted.retain(|member, grant| members(member) || grant.at + fence > now);
         self.last_fence_end(|member| !members(member) && !self.is_inherited(member))
     }

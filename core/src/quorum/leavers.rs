@@ -36,6 +36,7 @@ impl Quorum {
     /// Records that these members have left.
     pub(crate) fn note_leavers(&mut self, members: &[Member]) {
         for Member { node, boot } in members {
+            // A late report of an earlier incarnation must not replace a later leave, which would then count as undone.
             if self.admits_by_quorum() && self.memory.has_place(node) && self.leavers.boots.get(node) < Some(boot) {
                 self.leavers.boots.insert(node.clone(), *boot);
                 self.leavers.has_changed = true;
@@ -46,6 +47,7 @@ impl Quorum {
     /// Merges a member's leavers, and the size to which it expects the cluster to shrink in `epoch`.
     pub(crate) fn merge_leavers(&mut self, members: &[Member], epoch: u32, size: Option<u32>) {
         self.note_leavers(members);
+        // A size from another epoch refers to other names, and may have been reached already.
         if epoch == self.known().epoch && self.tracks_max_size() {
             self.memory.shrink_plan.target_size = self.memory.shrink_plan.target_size.or(size);
         }

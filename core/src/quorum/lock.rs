@@ -1,6 +1,6 @@
 //! Decides when the hub locks and unlocks, and when this node may mark the view that it has installed.
 
-use super::Quorum;
+use super::{Progress, Quorum};
 use crate::config::Partition;
 use crate::id::Member;
 use crate::protocol::{Mark, Standing};
@@ -27,10 +27,11 @@ impl Quorum {
             (false, false) => {
                 reached!(LockByLease, if self.votes_needed().is_some_and(|needed| self.connected_count >= needed));
                 self.locked = true;
+                // The members may act on the lock, so only votes that are given after it may unlock the hub.
                 self.lease.clear();
                 Some(LockChange::Locked)
             }
-            (true, true) if sabotaged!(self.defect, NeverUnlock) && self.has_held_quorum => None,
+            (true, true) if sabotaged!(self.defect, NeverUnlock) && self.progress == Progress::HeldQuorum => None,
             (true, true) => {
                 invariant!(!self.must_confirm() || self.lease.is_held(now), "[lock] the hub unlocks without a lease");
                 self.locked = false;
@@ -48,6 +49,7 @@ impl Quorum {
     /// Withdraws the mark, because another view is installed.
     pub(crate) fn unmark(&mut self) {
         self.own_mark = None;
+        // This timer would mark the next view before its claims are published.
         self.mark_at = None;
         self.abstains_until = None;
     }
@@ -109,6 +111,7 @@ impl Quorum {
 
     /// Ends the wait after a restart, if the leases that an earlier incarnation may have granted have expired.
     pub(crate) fn end_restart_wait(&mut self, now: Time) {
+        // During the wait, a lease may last that this node has granted and forgotten.
         if self.standing == Standing::Waiting && self.restart_wait_until <= now {
             self.standing = Standing::Waited;
         }

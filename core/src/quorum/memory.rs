@@ -129,6 +129,7 @@ impl QuorumMemory {
 
     /// Cancels the place promised to `from`, unless it has asked again after `round`.
     pub(super) fn return_place(&mut self, from: &Member, round: u64) {
+        // A late release of an earlier incarnation or round would free a place that a quorum still counts on.
         if self
             .promised_places
             .get(&from.node)
@@ -190,6 +191,7 @@ impl QuorumMemory {
         self.promised_places.clear();
         self.lost.clear();
         self.lost_boots.clear();
+        // The plan refers to the names of the earlier epoch, and its nodes may be back.
         self.shrink_plan = ShrinkPlan::default();
     }
 
@@ -197,6 +199,7 @@ impl QuorumMemory {
     pub(super) fn shrink_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         self.known.epoch = epoch;
         self.known.size = size;
+        // A newcomer must ask a quorum of the new names again.
         self.promised_places.clear();
         self.lost.retain(|name, _| names.contains(name));
         self.lost_boots.retain(|name, _| names.contains(name));

@@ -56,10 +56,7 @@ pub(crate) struct Quorum {
     /// How many nodes a new hub needs, until they have been up.
     startup_nodes: Option<u32>,
     highest_token: u64,
-    /// This incarnation has held a quorum at some time.
-    has_held_quorum: bool,
-    /// Whether this node has had enough members for a quorum at any time since it started.
-    had_enough_members: bool,
+    progress: Progress,
     /// Whether this node counts towards a quorum. After a restart it first waits until any leases that it granted
     /// before, and no longer remembers, have expired.
     standing: Standing,
@@ -114,8 +111,7 @@ impl Quorum {
             custom_verdict: Verdict::Held,
             locked: confirmed,
             startup_nodes: None,
-            has_held_quorum: false,
-            had_enough_members: false,
+            progress: Progress::TooFewMembers,
             standing: if waits { Standing::Waiting } else { Standing::Counted },
             restart_wait_until: now + times.fence,
             own_mark: None,
@@ -197,7 +193,7 @@ impl Quorum {
     /// Whether this node needs a lease to serve. A static quorum without `startup_confirm` needs one only after the
     /// quorum was first held; the other rules with leases need one from the start.
     pub(crate) fn is_leased(&self) -> bool {
-        self.votes_needed().is_some() && (!self.admits_without_promise() || self.has_held_quorum)
+        self.votes_needed().is_some() && (!self.admits_without_promise() || self.progress == Progress::HeldQuorum)
     }
 
     /// How long a lost member counts against the quorum.
@@ -231,11 +227,16 @@ impl Quorum {
         }
 
         let enough = self.votes_needed().is_some_and(|needed| self.connected_count >= needed);
-        // A node that had enough members and lost them is no longer starting up, even without a first lease.
-        let begins = !self.has_held_quorum && (enough || !self.had_enough_members);
+        let begins = match self.progress {
+            Progress::TooFewMembers => true,
+            // A node that had enough members and lost them is no longer starting up, even without a first lease.
+            Progress::EnoughMembers => enough,
+            Progress::HeldQuorum => false,
+        };
 
         // A newcomer's name may arrive, and raise the size of the quorum, before the newcomer enters the view. Until it
-        // enters, the lease alone decides whether this node may serve.
+        // enters, the lease alone decides whether this node may serve. A locked node gets no such grace, and neither
+        // does a new epoch, which changes the size for other reasons.
         let (epoch, needed) = self.counted_under;
         let awaits_newcomer = !self.locked
             && epoch == self.memory.known().epoch
@@ -295,7 +296,9 @@ impl Quorum {
     fn set_connected(&mut self, connected: u32) {
         self.connected_count = connected;
         self.counted_under = (self.memory.known().epoch, self.votes_needed());
-        self.had_enough_members |= self.votes_needed().is_some_and(|needed| connected >= needed);
+        if self.votes_needed().is_some_and(|needed| connected >= needed) {
+            self.progress = self.progress.max(Progress::EnoughMembers);
+        }
     }
 
     /// Records a member that has entered the view, and grows the cluster size if the rule tracks it.
@@ -397,6 +400,15 @@ impl Quorum {
             .and_then(|_| self.lease.deadline(self.runs_rounds(takes_part) && !self.defers_first_round()));
         earlier(earlier(waits, ages), earlier(lease, earlier(self.mark_at, self.abstains_until)))
     }
+}
+
+/// The furthest that this incarnation has come towards a quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+enum Progress {
+    TooFewMembers,
+    /// A view has had enough members, but they have granted no lease yet.
+    EnoughMembers,
+    HeldQuorum,
 }
 
 /// How a restarted node came to count towards the quorum again.

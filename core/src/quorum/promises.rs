@@ -85,10 +85,15 @@ pub(super) struct PromiseWrites {
     /// For each member whose lease request depends on a pending write or on the end of an abstention, the round to
     /// answer again then.
     owed_answers: SmallMap<Member, u64>,
-    /// The incarnation whose promises this node has taken over.
-    restored_from: Option<Boot>,
-    /// The ballot in the restored promises.
-    restored_ballot: Option<u64>,
+    /// `None` unless this node has taken over the promises of an earlier incarnation, and they still hold.
+    restored: Option<Restored>,
+}
+
+/// The origin of restored promises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Restored {
+    by: Boot,
+    ballot: u64,
 }
 
 impl Quorum {
@@ -113,6 +118,7 @@ impl Quorum {
     /// saved.
     pub(crate) fn attach_disk(&mut self, last: Option<&Promises>, now: Time) {
         self.promise_writes.has_disk = true;
+        // The names and grants under another rule say nothing about the quorums of this rule.
         let Some(last) = last.filter(|last| self.admits_by_quorum() && last.rule == self.partition.to_smolstr()) else {
             return;
         };
@@ -147,15 +153,12 @@ impl Quorum {
 
         self.standing = Standing::Counted;
         self.promise_writes.latest = Some(last.clone());
-        self.promise_writes.restored_from = Some(last.by);
-        self.promise_writes.restored_ballot = Some(last.known.ballot);
+        self.promise_writes.restored = Some(Restored { by: last.by, ballot: last.known.ballot });
     }
 
     /// Returns the highest ballot that an earlier incarnation voted for, if it was restored from the disk.
     pub(crate) fn restored_ballot(&self) -> Option<u64> {
-        self.promise_writes
-            .restored_ballot
-            .filter(|_| self.promise_writes.restored_from.is_some())
+        self.promise_writes.restored.map(|restored| restored.ballot)
     }
 
     /// The promises to write with the node's other state.
@@ -170,6 +173,7 @@ impl Quorum {
 
     /// Whether this node's grant to `member`, which may be the node itself, counts towards a lease.
     pub(super) fn votes_for(&self, member: &Member) -> bool {
+        // The next incarnation waits only for the grantees on its disk, and counts by the epoch there.
         let holds =
             |saved: &Promises| saved.known.epoch == self.memory.known().epoch && saved.grantees.contains(member);
         self.witnesses_needed.is_none() && (!self.needs_disk() || self.promise_writes.saved.as_ref().is_some_and(holds))
@@ -281,6 +285,7 @@ impl Quorum {
             return None;
         }
 
+        // A later write may still be lost in a crash.
         while let Some((_, promises)) = pending.pop_front_if(|(number, _)| *number <= upto) {
             *saved = Some(promises);
         }
@@ -295,8 +300,8 @@ impl Quorum {
         // Allow for a difference of one: peers report an incarnation that has left with its boot plus one.
         let is_outdated = self
             .promise_writes
-            .restored_from
-            .take_if(|writer| boot.0 > writer.0.saturating_add(1))
+            .restored
+            .take_if(|restored| boot.0 > restored.by.0.saturating_add(1))
             .is_some();
 
         // Wait only if the partition strategy still uses promises. The node may since have switched to a strategy

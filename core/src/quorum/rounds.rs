@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use super::{LeaseAnswer, Quorum, Recovery, RoundPurpose, Verdict, ViewConfirmation, tokens};
+use super::{LeaseAnswer, Progress, Quorum, Recovery, RoundPurpose, Verdict, ViewConfirmation, tokens};
 use crate::id::{Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::peer::Peer;
@@ -100,6 +100,7 @@ impl Quorum {
 
     fn renew_lease(&mut self, now: Time, topology: &Topology) -> Option<RoundOutcome> {
         let members = topology.view.members();
+        // Another incarnation does not remember the vote, and a member that was never ready is not part of the size.
         let counts = |voter: &Member| {
             members
                 .get(&voter.node)
@@ -111,11 +112,11 @@ impl Quorum {
         let needed = self.votes_needed().unwrap_or(u32::MAX);
         let own = self.votes_for(&topology.me);
         self.lease.renew(needed, own, counts);
-        if !self.lease.is_held(now) || self.has_held_quorum {
+        if !self.lease.is_held(now) || self.progress == Progress::HeldQuorum {
             return None;
         }
 
-        self.has_held_quorum = true;
+        self.progress = Progress::HeldQuorum;
         Some(RoundOutcome::FirstLease)
     }
 
@@ -128,7 +129,9 @@ impl Quorum {
 
         let is_new = !self.names().contains(&topology.me.node);
         match recovery {
+            // No quorum remembers the last ballot, so only a new lineage outranks the earlier tokens.
             Recovery::AllPresent => self.memory.begin_lineage(),
+            // The newcomer raises the size, so its vote could complete a quorum that misses those of the smaller size.
             Recovery::FromQuorum if is_new && self.tracks_max_size() => {
                 self.witnesses_needed = self.votes_needed();
             }
@@ -136,6 +139,7 @@ impl Quorum {
         }
 
         self.standing = Standing::Counted;
+        // The answers to a recovery were given to a node that did not count, so they are no votes.
         self.lease.clear();
         Some(RoundOutcome::Recovered)
     }
@@ -166,7 +170,8 @@ impl Quorum {
 
     /// The confirmation to seek for the view; `None` if its members hold no quorum, or have not all marked it.
     pub(crate) fn confirmation_to_seek(&self, now: Time, topology: &Topology) -> Option<ViewConfirmation> {
-        // A recovering node confirms no view: if it tried, each answer would begin another round.
+        // A view without a quorum would only use up ballots. A recovering node confirms no view either: if it tried,
+        // each answer would begin another round.
         self.required_confirmation(topology)
             .filter(|_| self.verdict(now) == Verdict::Held && self.renews_lease(topology.phase))
     }
@@ -184,6 +189,7 @@ impl Quorum {
             return false;
         }
 
+        // A voter that lacks the ballot or the lineage could help a later view to issue lower tokens.
         let has_recorded =
             |known: Known| known.ballot >= confirm.ballot.min(tokens::MAX_BALLOT) && known.lineage >= confirm.lineage;
         let confirmed = self.view_has_recorded(topology, has_recorded);
@@ -223,6 +229,7 @@ impl Quorum {
     /// Whether the view is complete, and all members have answered from within it in this epoch.
     pub(crate) fn view_shares_quorum_epoch(&self, topology: &Topology) -> bool {
         let epoch = self.known().epoch;
+        // An answer from an earlier epoch does not show that its member has reached this one.
         let all_know = self.lease.answers().values().all(|answer| answer.known.epoch == epoch);
         !self.locked && topology.view.is_complete() && all_know && self.view_has_recorded(topology, |_| true)
     }
@@ -237,6 +244,7 @@ impl Quorum {
                 .get(node)
                 .is_some_and(|peer| peer.mark_of(&topology.view).is_some());
             let answer = self.lease.answers().get(node);
+            // A member that has left the view, or has not reached it, may act in another view.
             let Some(answer) =
                 answer.filter(|answer| marked && answer.granted && answer.marked_epoch == topology.view.epoch())
             else {
@@ -286,6 +294,7 @@ impl Quorum {
             return None;
         }
 
+        // A node that does not count yet may have forgotten a lease that it granted to a node outside this view.
         let counts = self.standing == Standing::Counted && topology.phase != Phase::Joining;
         let granted = counts && topology.view.has_member(to);
         reached!(LeaseRefused, if counts && !granted);
@@ -294,6 +303,7 @@ impl Quorum {
         }
 
         let standing = match self.standing {
+            // A node that was never ready is not part of the size, so its vote could make a second quorum.
             Standing::Counted if !counts || !topology.has_taken_part() => Standing::Waited,
             Standing::Counted => self.standing_for(topology, to, round),
             standing => standing,
@@ -337,6 +347,7 @@ impl Quorum {
         }
 
         if counts && (self.witnesses_needed.is_some() || (granted && !votes)) {
+            // The grant is no vote: the next incarnation would not wait it out, or too few members know this node.
             standing = Standing::Waited;
         } else if counts && !votes {
             // Do not answer `Waited`: a recovering asker would then stop waiting for a quorum's history, and begin a
@@ -390,6 +401,7 @@ impl Quorum {
     pub(crate) fn record_release(&mut self, from: &Member, round: u64) -> bool {
         self.lease.forget_grant(from, round);
         self.memory.return_place(from, round);
+        // An answer that is still owed would grant the released lease again.
         self.cancel_answer(from, round);
         self.mark_at.is_some()
     }

@@ -86,6 +86,7 @@ impl Quorum {
     }
 
     pub(super) fn is_removable(&self, topology: &Topology, node: &NodeId) -> bool {
+        // A late request must not take the vote of a node that is back.
         let is_here = *node == topology.me.node || topology.peers.contains_key(node);
         !is_here && self.votes_needed().is_some() && self.memory.has_place(node)
     }
@@ -137,6 +138,7 @@ impl Quorum {
         let known = self.known();
         let leads =
             topology.view.first_ready() == Some(&topology.me.node) && topology.protocol() >= QUORUM_EPOCHS_SINCE;
+        // A step of an incomplete view, or without a lease, could race with a step of another view.
         let is_settled = topology.view.is_complete() && !self.locked;
         if !(leads && is_settled && self.view_has_recorded(topology, |theirs| theirs.epoch == known.epoch)) {
             return false;
@@ -189,6 +191,7 @@ impl Quorum {
         if self.standing == Standing::Counted && !names.contains(&topology.me.node) {
             // This node's name is not among the new names. Like a newcomer, the node must ask a quorum to admit it.
             self.standing = Standing::Waited;
+            // An earlier reset must not let the node count again by itself, and its lease rests on names that are gone.
             self.reset_by_operator = false;
             self.witnesses_needed = None;
             self.lease.clear();
@@ -204,6 +207,7 @@ impl Quorum {
         );
 
         self.memory.shrink_to(epoch, size, names);
+        // These votes came from a quorum of the earlier names.
         self.lease.discard_votes();
 
         // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a

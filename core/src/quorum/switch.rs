@@ -8,7 +8,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::{Count, Quorum, Verdict, grants, most_names, verdict};
+use super::{Count, Progress, Quorum, Verdict, grants, most_names, verdict};
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
 use crate::peers::Topology;
@@ -122,15 +122,15 @@ impl Quorum {
             self.standing = fresh.standing;
             self.restart_wait_until = fresh.restart_wait_until;
             self.locked = fresh.locked || self.awaits_startup();
-            self.has_held_quorum = false;
-            self.had_enough_members = false;
+            self.progress = Progress::TooFewMembers;
         }
 
         if self.votes_needed().is_none() {
             self.lease.end_all();
         } else if takes_part {
-            self.has_held_quorum = true;
-            self.had_enough_members = true;
+            // A running hub is not starting up, so even an unconfirmed quorum applies at once.
+            self.progress = Progress::HeldQuorum;
+            // A node that had a lease keeps its end, and a locked node must ask: another side may serve.
             if !was_leased && !self.locked {
                 self.lease.take_without_round(now);
             }

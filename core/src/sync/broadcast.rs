@@ -197,6 +197,7 @@ impl Synchronizer {
         opening: Outbox,
         op: u64,
     ) {
+        // The peer drops every batch of an epoch below the one that it knows.
         self.stream_epoch = self.stream_epoch.max(above.min(MAX_ADOPTED_EPOCH)) + 1;
         self.awaiting_listing.insert(peer.member.node.clone());
 
@@ -236,6 +237,7 @@ impl Synchronizer {
                 IssuedChange::Start(id, dot) => {
                     let key = Key::new(id);
                     if let Some(start) = own.registry.start(&key, dot) {
+                        // A peer that has missed the stop would take the new start for a concurrent one.
                         self.repeat_stops(own.registry, &mut opening, &key);
                         opening.add_start_with_attachments(own.registry, start);
                     }

@@ -344,6 +344,7 @@ impl Channel {
 
     /// Takes the position to acknowledge, if the next broadcast is sent to the peer.
     pub(super) fn take_piggyback_ack(&mut self) -> Option<(u32, u64)> {
+        // The acknowledgement would wait behind the listing, or be lost with the stream.
         let flows = !self.congested && self.outbound().is_some_and(|out| out.is_listing_complete() && !out.is_stuck());
         self.position_to_ack.take_if(|_| flows)
     }

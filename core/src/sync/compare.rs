@@ -143,6 +143,7 @@ pub(crate) fn repeat_removals(registry: &mut Registry, outbox: &mut Outbox, list
     for entry in &listing.entries {
         let Some(dot) = resolve(&origins, entry.dot) else { continue };
         let declared = registry.record(&Key::new(&entry.spec.id)).is_some_and(|record| record.has(dot));
+        // Only a start that this node has seen, and no longer has, was removed.
         if !declared && registry.context().covers(dot) {
             outbox.advance_op();
             outbox.add_stop(registry, &entry.spec.id, &[dot]);
@@ -229,7 +230,7 @@ impl Synchronizer {
             (from, near.last().map_or(to, |&(_, last)| last))
         });
         let body = match (comparison.number, span) {
-            _ if comparison.is_parked => return,
+            _ if comparison.is_parked() => return,
             (round, None) => {
                 let root = registry.digest(compares_metadata(membership, peer));
                 HubMessage::Pull { round, root, lives: membership.presence().incarnations().digest() }
@@ -260,10 +261,11 @@ impl Synchronizer {
 
     /// Whether a listing of this range answers the last request.
     pub(crate) fn awaits_listing(&self, peer: &NodeId, round: u32, (first, last): (u64, u64)) -> bool {
+        // Any other listing would count ranges as compared that were not, or compared before the last gap.
         let asked = self
             .pulls
             .comparison_with(peer)
-            .filter(|asked| asked.number == round && !asked.is_parked);
+            .filter(|asked| asked.number == round && !asked.is_parked());
         let ends = asked.and_then(|asked| asked.ranges.front().zip(asked.ranges.back()));
         ends.is_some_and(|(&(from, _), &(_, to))| from == first && first <= last && last <= to)
     }

@@ -76,12 +76,14 @@ pub(crate) fn receive_rumor(
     reached: (u64, &[u8]),
     batch: &Arc<Batch>,
 ) -> Option<(u32, u64)> {
+    // A rumor bypasses the check of its sender. An origin that is not accepted also has no stream to place it in.
     let peer = peers.of(origin).filter(|peer| peer.is_accepted())?;
     let (epoch, number) = peer.channel.inbound().stream_position_of(batch.log)?;
     let news = match peer.channel.inbound().classify_arrival(epoch, number) {
         Arrival::Next => true,
         // Forward an early batch only if it will be buffered. Otherwise it would look new each time it returns.
         Arrival::Gap => peer.channel.inbound().would_buffer(number),
+        // A known batch would circulate for ever.
         _ => false,
     };
 

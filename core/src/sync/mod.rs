@@ -11,6 +11,8 @@ pub(crate) mod pulls;
 mod recipients;
 mod restore;
 pub(crate) mod stream;
+#[cfg(test)]
+mod tests;
 mod tombstones;
 
 use alloc::collections::BTreeSet;

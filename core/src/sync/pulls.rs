@@ -50,15 +50,26 @@ pub(crate) struct Comparison {
     asked_at: Time,
     /// How long after that the request is repeated.
     timeout: Duration,
-    /// Whether the last request was a retransmission.
-    is_retry: bool,
+    request: LastRequest,
     /// Whether it began after the last gap in the peer's changes, and so finds all that the gap has hidden.
     closes_gap: bool,
-    /// Whether it waits for another comparison to fetch its ranges. It then begins again.
-    pub(super) is_parked: bool,
+}
+
+/// The state of a comparison's last request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum LastRequest {
+    Sent,
+    /// Its answer was overdue, so it was sent again.
+    Repeated,
+    /// It is answered, and the comparison waits for another one to fetch its ranges. It then begins again.
+    Parked,
 }
 
 impl Comparison {
+    pub(super) fn is_parked(&self) -> bool {
+        self.request == LastRequest::Parked
+    }
+
     /// Whether the peer's first answer has arrived, which carries its context.
     fn has_answered(&self) -> bool {
         self.context.is_some()
@@ -73,7 +84,7 @@ impl Comparison {
 
     /// The time from which this comparison no longer blocks others.
     fn blocks_until(&self) -> Time {
-        if self.is_retry {
+        if self.request == LastRequest::Repeated {
             self.asked_at
         } else if self.has_answered() {
             // A peer that has answered gets longer, to avoid fetching one listing from several peers.
@@ -165,6 +176,7 @@ impl Pulls {
 
         self.peers_with_gaps.insert(peer.clone());
         self.newly_met.insert(peer.clone());
+        // The view may stay the same, and this meeting needs its own check.
         self.rechecked_view = None;
         self.enqueue(peer);
     }
@@ -180,6 +192,7 @@ impl Pulls {
                 .into_iter()
                 .filter(|peer| view.members().contains_key(peer));
             for peer in members {
+                // A comparison under way may have been answered before the peer's mark.
                 self.take(&peer);
                 self.enqueue(&peer);
                 self.peers_with_gaps.insert(peer);
@@ -189,6 +202,7 @@ impl Pulls {
 
     /// Ends the meeting with the members of a complete view, if this node has compared with them all.
     pub(crate) fn clear_newly_met(&mut self, view: &View) {
+        // A peer that still has a gap must stay in the set, for the check after the marks.
         if !self.newly_met.is_empty() && view.is_complete() && !self.has_gap(view) {
             self.newly_met.retain(|peer| !view.members().contains_key(peer));
         }
@@ -210,6 +224,7 @@ impl Pulls {
 
     /// Whether a member of the view may know of a start, stop or pin at this hash that this node has missed.
     pub(crate) fn may_lack_changes_at(&self, view: &View, hash: u64) -> bool {
+        // A comparison from before the last gap may lack the changes that the gap has hidden.
         self.gaps_in(view).any(|peer| {
             !self
                 .comparison_with(peer)
@@ -290,9 +305,8 @@ impl Pulls {
             dirty_buckets: BTreeSet::new(),
             asked_at: now,
             timeout: REPEAT_AFTER,
-            is_retry: false,
+            request: LastRequest::Sent,
             closes_gap,
-            is_parked: false,
         };
         self.comparisons.insert(peer.clone(), comparison);
         Some(peer)
@@ -309,12 +323,12 @@ impl Pulls {
     }
 
     fn first_parked(&self) -> Option<&Comparison> {
-        self.comparisons.values().find(|comparison| comparison.is_parked)
+        self.comparisons.values().find(|comparison| comparison.is_parked())
     }
 
     /// The comparisons that wait for the answer to their last request, which need not be their first.
     fn in_flight(&self) -> impl Iterator<Item = &Comparison> {
-        self.comparisons.values().filter(|comparison| !comparison.is_parked)
+        self.comparisons.values().filter(|comparison| !comparison.is_parked())
     }
 
     /// Until when this node expects a prompt listing from a peer with a gap.
@@ -326,6 +340,7 @@ impl Pulls {
 
     /// Gives up a comparison with a joining peer if its first answer shows a large difference. Returns whether it does.
     pub(crate) fn defer(&mut self, peer: &NodeId, number: u32, ranges: &[(u64, u64)]) -> bool {
+        // A repeated first answer must not give up a comparison that is already fetching.
         let defers = is_large(ranges)
             && self
                 .comparison_numbered(peer, number)
@@ -360,6 +375,7 @@ impl Pulls {
         ranges: Vec<(u64, u64)>,
     ) -> bool {
         let is_parked = is_large(&ranges) && self.expects_listing_until().is_some_and(|until| until > now);
+        // A repeated first answer would replace the ranges that are left.
         let Some(comparison) = self
             .comparison_numbered(peer, number)
             .filter(|comparison| !comparison.has_answered())
@@ -369,7 +385,9 @@ impl Pulls {
 
         comparison.context = Some(context);
         comparison.ranges = ranges.into();
-        comparison.is_parked = is_parked;
+        if is_parked {
+            comparison.request = LastRequest::Parked;
+        }
         true
     }
 
@@ -403,14 +421,20 @@ impl Pulls {
 
     /// Puts back a comparison that [`Pulls::take`] removed, and restarts its timer for the next request.
     pub(crate) fn put_back(&mut self, comparison: Comparison, now: Time) {
+        let request = if comparison.is_parked() {
+            LastRequest::Parked
+        } else {
+            LastRequest::Sent
+        };
         self.comparisons
-            .insert(comparison.peer.clone(), Comparison { asked_at: now, is_retry: false, ..comparison });
+            .insert(comparison.peer.clone(), Comparison { asked_at: now, request, ..comparison });
     }
 
     /// Waits at least `timeout` for the answer to the last request to a peer, and twice that for a repeated request.
     pub(crate) fn set_timeout(&mut self, peer: &NodeId, timeout: Duration) {
         if let Some(comparison) = self.comparisons.get_mut(peer) {
-            comparison.timeout = REPEAT_AFTER.max(timeout * (1 + u32::from(comparison.is_retry)));
+            let factor = if comparison.request == LastRequest::Repeated { 2 } else { 1 };
+            comparison.timeout = REPEAT_AFTER.max(timeout * factor);
         }
     }
 
@@ -426,9 +450,9 @@ impl Pulls {
         let overdue = self
             .comparisons
             .values_mut()
-            .filter(|comparison| !comparison.is_parked && comparison.overdue_at() <= now);
+            .filter(|comparison| !comparison.is_parked() && comparison.overdue_at() <= now);
         for comparison in overdue {
-            if comparison.closes_gap && !comparison.is_retry {
+            if comparison.closes_gap && comparison.request == LastRequest::Sent {
                 crate::log::warn!(
                     member = %comparison.peer,
                     "a node does not answer a comparison of the children; while that node is a member, starts and \
@@ -437,7 +461,7 @@ impl Pulls {
             }
 
             comparison.asked_at = now;
-            comparison.is_retry = true;
+            comparison.request = LastRequest::Repeated;
             peers.push(comparison.peer.clone());
         }
 

@@ -86,6 +86,7 @@ impl Synchronizer {
     pub(crate) fn part_to_listing(&mut self, part: SavedPart) -> Listing {
         let SavedPart { range, mut context, origins, entries, assigns, .. } = part;
         if range.0 == 0 {
+            // The context of an abandoned restore would count its starts as removed.
             self.restored_context.clear();
         }
 

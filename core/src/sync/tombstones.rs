@@ -46,6 +46,7 @@ impl Tombstones {
         let jobs = self.of(key).rev().take(MAX_TOMBSTONES_PER_START);
         let mut removed = SmallVec::new();
         for dot in run.chain(jobs) {
+            // Stopping a start that is still declared, or not seen yet, would end a child that should run.
             let is_declared = record.is_some_and(|record| record.has(dot));
             if registry.context().covers(dot) && !is_declared && !removed.contains(&dot) {
                 removed.push(dot);

@@ -159,6 +159,7 @@ impl View {
     /// Moves the next check for late members to now, if `node` is awaited and has acknowledged the probe.
     pub(crate) fn check_probe(&mut self, node: &NodeId, acked_op: u64) {
         let Barrier { deadline, probe, .. } = &mut self.barrier;
+        // An acknowledgement from before the probe does not show that the mark is missing.
         if probe
             .as_ref()
             .is_some_and(|probe| probe.op <= acked_op && probe.awaited.contains(node))

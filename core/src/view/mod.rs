@@ -241,6 +241,7 @@ impl View {
 
     /// Makes the view incomplete, and keeps this node from starting any child until it is complete again.
     pub(crate) fn break_continuity(&mut self, deadline: Time) {
+        // The member's earlier mark no longer shows that all its claims are known.
         self.complete = false;
         self.is_continuity_broken = true;
         self.barrier = Barrier::until(deadline);

@@ -6,6 +6,8 @@ use super::*;
 use crate::config::{Factor, Model, Signal};
 use crate::id::HubId;
 use crate::protocol::Assignment;
+use crate::site::Site;
+use crate::sync::outbox::Outbox;
 
 fn name(text: &str) -> NodeId {
     NodeId::new(text).unwrap()
@@ -337,4 +339,36 @@ fn members_converge_on_a_fresh_epoch() {
     view.install(plain(&["a", "b"]), Time::ZERO);
     view.choose_epoch(HighestMarkedEpochs { same_members: 0, any_members: u64::MAX });
     assert_eq!(view.epoch(), MAX_EPOCH);
+}
+
+#[test]
+fn view_is_incomplete_again_once_its_history_ends() {
+    let mut view = view(&config(), plain(&["a"]));
+    view.set_complete(&ChildSummary::Many);
+    view.clear_history();
+    assert!(!view.is_complete());
+}
+
+/// `b` is late, and `c` marks the view in time and then goes on to the next one.
+#[test]
+fn only_a_member_that_had_not_marked_at_the_timeout_is_dropped() {
+    let mut site = Site::settled(&[]);
+    let mut view = site.view.clone();
+    let mut outbox = Outbox::of(site.config());
+    for _ in 0..100 {
+        outbox.advance_op();
+    }
+
+    let now = Site::NOW;
+    site.membership.peers_mut().channel_mut(&name("b")).unwrap().replace_mark(None);
+    view.reopen(now);
+    let (_, overdue) = view.split_late_members(now, site.config(), &site.peers, site.settings(), now);
+    view.await_overdue_marks(now, site.config(), Phase::Ready, &mut outbox, overdue.unwrap());
+    view.check_probe(&name("b"), outbox.op() - 1);
+    assert!(view.deadline() > Some(now), "b has yet to acknowledge the probe");
+
+    site.membership.peers_mut().channel_mut(&name("c")).unwrap().replace_mark(None);
+    let later = now + site.config().barrier_timeout;
+    let (late, _) = view.split_late_members(later, site.config(), &site.peers, site.settings(), later);
+    assert_eq!(late, [name("b")]);
 }

@@ -294,3 +294,54 @@ fn new_stream_requires_a_new_comparison() {
     assert_eq!(feed(&mut hub, same(next)), None, "one more comparison, and no third");
     assert!(!hub.site.sync.pulls().has_gap(&hub.site.view));
 }
+
+#[test]
+fn listing_removes_all_starts_of_a_child_at_once() {
+    let first = saved();
+    let other = Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) };
+    let second = SavedPart {
+        origins: [other.clone()].into(),
+        context: WireContext::default(),
+        ..first.clone()
+    };
+    let mut later = hub("demo", 9);
+    for part in [&first, &second] {
+        restore(&mut later, part).unwrap();
+    }
+    assert_eq!(later.registry().declared(&ChildId::new("c").unwrap()).count(), 2);
+
+    let upto = first.entries[0].dot.counter;
+    let mut stopped = SavedPart { entries: Vec::new(), ..first };
+    stopped.context.seen.push(WireSeen { origin: other, upto, beyond: Vec::new() });
+    let request = Request::Restore { hub: later.config().id.clone(), part: Box::new(stopped) };
+    let mut effects = Effects::new();
+    later.step(Time::from_millis(1), HubInput::Request { id: RequestId(1), request }, &mut effects);
+
+    let changes = effects
+        .into_iter()
+        .filter(|effect| matches!(effect, Effect::RegistryChanged { .. }));
+    assert_eq!((later.registry().len(), changes.count()), (0, 1));
+}
+
+#[test]
+fn own_starts_outlast_a_context_that_closes_their_boot() {
+    let mut hub = hub("demo", 9);
+    let spec = ChildSpec::new(ChildId::new("own").unwrap(), Kind::new("k").unwrap(), Vec::new());
+    let options = StartOptions { wait: false, ..StartOptions::default() };
+    ask(&mut hub, Request::Start { hub: HubId::new("demo").unwrap(), children: Vec::from([spec]), options });
+
+    let seen = Vec::from([WireSeen { origin: hub.site.me.clone(), upto: u64::MAX, beyond: Vec::new() }]);
+    let context = WireContext { seen, ..WireContext::default() };
+    restore(&mut hub, &SavedPart { context, entries: Vec::new(), ..saved() }).unwrap();
+    assert_eq!(hub.registry().len(), 1);
+}
+
+#[test]
+fn abandoned_restore_leaves_no_context_to_the_next() {
+    let mut later = hub("demo", 9);
+    restore(&mut later, &SavedPart { range: (0, 0), entries: Vec::new(), ..saved() }).unwrap();
+    restore(&mut later, &SavedPart { context: WireContext::default(), entries: Vec::new(), ..saved() }).unwrap();
+
+    restore(&mut later, &saved()).unwrap();
+    assert_eq!(later.registry().len(), 1, "the child would count as seen and stopped");
+}

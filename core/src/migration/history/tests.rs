@@ -191,3 +191,71 @@ fn committed_state_needs_its_standbys_report() {
     cluster.restart(1);
     assert_eq!(judge(&cluster, &[1, 2, 3]), Freshness::CommitUnconfirmed);
 }
+
+#[test]
+fn restarted_members_are_no_witnesses() {
+    let mut cluster = Cluster::new();
+    cluster.confirm(&[1, 2, 3]);
+    cluster.start(1, CHILD);
+    for at in 1..=3 {
+        cluster.restart(at);
+    }
+    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Freshness::Unknown);
+}
+
+#[test]
+fn smaller_quorum_needs_the_witnesses_of_the_former_one() {
+    let smaller = QuorumRule { needed: 2, ..QUORUM_OF_THREE };
+    assert_eq!(Cluster::new().evidence(&[1], smaller).judge(CHILD, None), Freshness::Unknown);
+}
+
+/// The children that `history` reports to `n0`, which asks about the ballots after `since`.
+fn reported(history: &History, since: u64) -> Vec<u64> {
+    history.report(&member(0, 1), since, |_| true).started
+}
+
+fn view(nodes: &[usize]) -> BTreeSet<Member> {
+    Cluster::new().members(nodes)
+}
+
+#[test]
+fn view_counts_under_its_highest_ballot() {
+    let mut history = History::default();
+    for ballot in [1, 3, 2] {
+        history.record_confirmed_view(ballot, view(&[1, 2, 3]), true);
+    }
+    history.complete_last_view();
+    history.record_start(CHILD, 1);
+    assert_eq!((reported(&history, 2), reported(&history, 3)), (alloc::vec![CHILD], Vec::new()));
+}
+
+#[test]
+fn start_belongs_to_the_last_complete_view() {
+    let mut history = History::default();
+    history.record_confirmed_view(2, view(&[1, 2, 3]), true);
+    history.complete_last_view();
+    history.record_confirmed_view(3, view(&[0, 1, 2, 3]), true);
+    history.record_start(CHILD, 1);
+    assert_eq!(reported(&history, 1), [CHILD]);
+}
+
+#[test]
+fn report_that_fits_no_message_proves_nothing() {
+    let mut cluster = Cluster::new();
+    for (view, first) in [(&[1, 2, 3], 100), (&[1, 2, 4], 100_000)] {
+        cluster.confirm(view);
+        for child in (first..).take(limits::BATCH / 2 + 1) {
+            cluster.start(1, child);
+        }
+    }
+    assert_eq!(cluster.judge(&[1, 2, 3, 4]), Freshness::Unknown);
+}
+
+/// The reporting node stops the standbys that it lists.
+#[test]
+fn report_lists_only_the_askers_standbys() {
+    let mut history = Cluster::new().nodes.remove(1).1;
+    history.standby_accepted(5, &member(0, 1).node);
+    history.standby_accepted(6, &member(2, 1).node);
+    assert_eq!(history.report(&member(0, 1), 1, |_| true).unserved, [5]);
+}

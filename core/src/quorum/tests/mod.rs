@@ -2,7 +2,12 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod disk;
+mod epochs;
+mod late;
+mod node;
 mod rounds;
+mod switch;
 
 use core::time::Duration;
 
@@ -92,7 +97,7 @@ fn unconfirmed_quorum_applies_once_first_reached() {
     assert!(!quorum.may_serve(now), "it has met enough and lost them");
 
     quorum.set_connected(2);
-    quorum.has_held_quorum = true;
+    quorum.progress = Progress::HeldQuorum;
     assert!(!quorum.may_serve(now) && quorum.is_leased());
 
     answers(&mut quorum, Time::ZERO, &[Standing::Counted]);

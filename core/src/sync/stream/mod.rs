@@ -522,6 +522,7 @@ impl Inbound {
     ) -> Vec<HostIx> {
         self.stream_epoch = Some(stream_epoch);
         self.expected_number = 0;
+        // The mark and the early batches belong to the earlier stream, whose numbers the new one uses again.
         self.last_mark = None;
         self.log_offset = None;
         self.buffered.clear();
@@ -530,6 +531,7 @@ impl Inbound {
         let mut gone: Vec<HostIx> = self.interrupted_listings.extract_if(.., |host| is_empty(*host)).collect();
         if self.interrupted_listings.len() > MAX_INTERRUPTED_LISTINGS {
             gone.push(self.interrupted_listings.remove(0));
+            // Rows are lost with that listing, so repeats of them are news again.
             self.rows_log_position = 0;
         }
 

@@ -337,3 +337,31 @@ fn batches_beyond_the_buffer_are_not_new() {
         assert!(!inbound.would_buffer(number));
     }
 }
+
+#[test]
+fn stream_does_not_resume_beyond_its_end() {
+    assert!(!sent(0).resume(3, 1, (0, 0), at(1)));
+}
+
+#[test]
+fn new_epoch_keeps_neither_the_mark_nor_the_early_batches() {
+    let mut inbound = Inbound { last_mark: Some(Mark::HELD), ..inbound_at(1, 0) };
+    inbound.buffer(1, 1, &Arc::default());
+
+    inbound.begin(2, 1, |_| true);
+    inbound.note_batch_applied(&Batch::default());
+    assert_eq!((inbound.last_mark, inbound.next_buffered()), (None, None));
+}
+
+#[test]
+fn repeated_rows_count_again_once_a_listing_is_discarded() {
+    let repeat = Batch { log: 3, ..Batch::default() };
+    let mut inbound = Inbound { rows_log_position: 5, ..inbound_at(0, 0) };
+    for host in 1.. {
+        assert!(inbound.is_stale_batch(&repeat));
+        if !inbound.begin(u32::from(host), host, |_| false).is_empty() {
+            break;
+        }
+    }
+    assert!(!inbound.is_stale_batch(&repeat));
+}
