@@ -45,10 +45,11 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Key>, ApiErr
 
     let mut values = headers.get_all("idempotency-key").iter();
     let Some(value) = values.next() else { return Ok(None) };
-    let text = str::from_utf8(value.as_bytes())
-        .ok()
-        .filter(|_| values.next().is_none())
-        .ok_or_else(bad)?;
+    if values.next().is_some() {
+        return Err(bad());
+    }
+
+    let text = str::from_utf8(value.as_bytes()).map_err(|_| bad())?;
     let literal = text.strip_prefix('"').and_then(|text| text.strip_suffix('"')).unwrap_or(text);
     let name = structured_string(text)
         .filter(|key| !key.is_empty())

@@ -21,7 +21,11 @@ pub(crate) async fn continue_trace(request: Request, next: Next) -> Response {
 /// The request's trace context. `None` unless there is exactly one `traceparent` and it is valid, as the W3C requires.
 fn context(headers: &HeaderMap) -> Option<TraceContext> {
     let mut parents = headers.get_all("traceparent").iter();
-    let parent = parents.next().filter(|_| parents.next().is_none())?.to_str().ok()?;
+    let parent = parents.next()?.to_str().ok()?;
+    if parents.next().is_some() {
+        return None;
+    }
+
     let state: Vec<_> = headers
         .get_all("tracestate")
         .iter()

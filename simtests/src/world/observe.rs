@@ -98,7 +98,10 @@ impl World {
         let Some((lease, ballot)) = self.hub(host).map(|hub| (hub.leased_until(), hub.epoch())) else { return };
         let this = &mut self.hosts[host];
         let Some(process) = this.process.as_mut() else { return };
-        if let Some(until) = lease.filter(|_| std::mem::replace(&mut process.lease, lease) != lease) {
+        if let Some(until) = lease
+            && process.lease != lease
+        {
+            process.lease = lease;
             self.observer
                 .see(self.now, &Seen::Leased { host, until: this.clock.true_time_of(until) });
         }

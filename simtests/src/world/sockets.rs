@@ -34,7 +34,8 @@ impl World {
 
     pub(super) fn connect(&mut self, host: HostId, link: LinkId, addr: &str) {
         let to = (0..self.hosts.len()).find(|other| address(*other) == addr || alias(&address(*other)) == addr);
-        let to = to.filter(|_| self.look_up(host, addr));
+        let is_found = to.is_some() && self.look_up(host, addr);
+        let to = if is_found { to } else { None };
         let dialect = self.dialect(host);
         let id = self.net.dial(context!(self), host, dialect, to);
         self.register_socket(host, id, link);

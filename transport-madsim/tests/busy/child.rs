@@ -412,12 +412,10 @@ where
     async fn do_deed(&mut self, deed: Deed, turn: &mut Turn, ctx: &mut Context<Self>) {
         // Children often answer the child that has written to them.
         let any = turn.dice.below(self.sender.plan.children.len());
-        let other = turn
-            .job
-            .as_ref()
-            .and_then(|job| job.from)
-            .filter(|_| turn.dice.one_in(2))
-            .unwrap_or(any);
+        let other = match turn.job.as_ref().and_then(|job| job.from) {
+            Some(from) if turn.dice.one_in(2) => from,
+            _ => any,
+        };
 
         let sender = &self.sender;
         match deed {

@@ -68,7 +68,9 @@ struct Model {
 
 impl Model {
     fn draw_write(&self, rng: &mut ChaCha8Rng, keys: &[Bytes]) -> RowWrite {
-        if let Some(earlier) = self.sent.choose(rng).filter(|_| rng.random_ratio(1, 4)) {
+        if let Some(earlier) = self.sent.choose(rng)
+            && rng.random_ratio(1, 4)
+        {
             return earlier.clone();
         }
 

@@ -24,7 +24,9 @@ impl Generator {
 
         let acts = self.queue.iter().filter(|(_, (origin, _))| *origin == self.origin);
         let times: Vec<u64> = acts.map(|((at, _), _)| *at).collect();
-        if let Some(at) = self.random.pick(&times).filter(|_| self.occurs(Feature::Company)) {
+        if let Some(at) = self.random.pick(&times)
+            && self.occurs(Feature::Company)
+        {
             let lead = self.random.log_between(10, 20 * MILLISECOND);
             let aimed = self.child_in_transition(world, host);
             let child = aimed.unwrap_or_else(|| self.random.below(self.plan.children));

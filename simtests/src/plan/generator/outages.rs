@@ -122,8 +122,13 @@ pub(crate) fn draw_tolerated_duration(world: &World, random: &mut Random) -> Opt
 impl Generator {
     /// Schedules a cut or stall that lasts about as long as a timeout.
     pub(super) fn timed_outage(&mut self, world: &mut World, now: u64, host: HostId) {
-        let short = draw_tolerated_duration(world, &mut self.random).filter(|_| self.random.chance(percent(40)));
-        let until = now + short.unwrap_or_else(|| around_a_timeout(world, &mut self.random));
+        let until = if let Some(short) = draw_tolerated_duration(world, &mut self.random)
+            && self.random.chance(percent(40))
+        {
+            now + short
+        } else {
+            now + around_a_timeout(world, &mut self.random)
+        };
         // Use at most a third of the bound, because another pause may follow this one.
         let longest_stall = self.plan.pause_bound.map_or(u64::MAX, |bound| bound / 3);
         let outage = Outage { host, from: now, until, longest_stall };

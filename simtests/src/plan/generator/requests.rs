@@ -29,7 +29,11 @@ impl Generator {
         let mut target = (host, aimed.unwrap_or_else(|| self.random.below(self.plan.children)));
         if kind == Feature::Call && aimed.is_none() {
             // Only a repeated call finds a shortcut.
-            target = self.last_call.filter(|_| self.random.coin()).unwrap_or(target);
+            if let Some(last) = self.last_call
+                && self.random.coin()
+            {
+                target = last;
+            }
             self.last_call = Some(target);
         }
 

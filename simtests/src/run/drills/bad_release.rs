@@ -81,7 +81,9 @@ impl Run {
         self.call_all(rollout, &[])?;
 
         let mut changed = self.roll_forward(rollout, bad, random)?;
-        if let Some(old) = random.pick(&rollout.untouched).filter(|_| random.coin()) {
+        if let Some(old) = random.pick(&rollout.untouched)
+            && random.coin()
+        {
             self.world.count("old_node_restarts_beside_bad_release");
             self.replace(rollout, old, Release::Old, false, random)?;
         }
