@@ -359,7 +359,7 @@ fn repeated_rows_count_again_once_a_listing_is_discarded() {
     let mut inbound = Inbound { rows_log_position: 5, ..inbound_at(0, 0) };
     for host in 1.. {
         assert!(inbound.is_stale_batch(&repeat));
-        if !inbound.begin(u32::from(host), host, |_| false).is_empty() {
+        if !inbound.begin(host, host, |_| false).is_empty() {
             break;
         }
     }
