@@ -1,12 +1,12 @@
-//! Simulates a range of seeds in every test run: 8 seeds, or 600 with `SIM_LONG=1`. To choose another range, set a
-//! variable such as `PROCESS_HUB_SEEDS=0..10000`.
+//! Simulates a range of seeds in every test run: 2 seeds, since `.ci/run quick` and the gate sweep the same seeds and many
+//! more, or 600 with `SIM_LONG=1`. To choose another range, set a variable such as `PROCESS_HUB_SEEDS=0..10000`.
 
 use std::collections::BTreeSet;
 
 use process_hub_simtests::{Options, run, sweep};
 
 fn range() -> std::ops::Range<u64> {
-    let usual = if crate::long() { "0..600" } else { "0..8" };
+    let usual = if crate::long() { "0..600" } else { "0..2" };
     let text = std::env::var("PROCESS_HUB_SEEDS").unwrap_or_else(|_| usual.to_owned());
     let ends = text
         .split_once("..")
