@@ -30,6 +30,8 @@ mod refusals;
 mod sabotage;
 mod steer;
 mod targets;
+#[cfg(test)]
+mod tests;
 mod unfit;
 
 #[cfg(any(test, feature = "buggify"))]
