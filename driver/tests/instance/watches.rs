@@ -440,9 +440,9 @@ async fn watches_that_end_with_the_whole_cluster_raise_no_advice() {
     assert!(!lines.iter().any(|line| line.contains("begin_serving")), "{lines:#?}");
 }
 
-/// Cold swap. The watchers on n1 and n2 stop for a move to n3, which takes no state in time. Meanwhile `in_transit`
-/// runs, and then n4 starts and gets the states. Returns what each watcher on n4 has learned of the child `t`.
-async fn learned_on_a_node_that_starts_late(in_transit: impl AsyncFnOnce(&Hub)) -> Vec<Vec<EndReason>> {
+/// Cold swap. The watchers on n2 stop for a move to n3, where a start takes 400 s. Meanwhile `in_transit` runs. If the
+/// `taker` is n4, that node then starts in place of n3. Returns what each watcher has learned of the child `t`.
+async fn learned_after_a_slow_move(taker: &str, in_transit: impl AsyncFnOnce(&Hub)) -> Vec<Vec<EndReason>> {
     let network = Network::slow(Duration::from_millis(2));
     let config = HubConfig { migration: Migration::cold_swap().with_handover(), ..config() };
     let open = async |name, labels: &[&'static str], start_time| {
@@ -478,19 +478,25 @@ async fn learned_on_a_node_that_starts_late(in_transit: impl AsyncFnOnce(&Hub)) 
         .unwrap();
     sleep(SECOND * 3).await;
 
-    let (n3, _) = open("n3", &["watcher"], SECOND * 60).await;
+    let (n3, _) = open("n3", &["watcher"], SECOND * 400).await;
     old.operator().set_labels(["target"].into_iter().collect()).await.unwrap();
     until("the states are in transit", || names().all(|name| actor(&hub, &name).pid().is_none())).await;
     in_transit(&hub).await;
     sleep(SECOND).await;
 
-    let (_n4, _) = open("n4", &["watcher"], Duration::ZERO).await;
-    n3.shutdown().await;
+    let _n4 = if taker == "n4" {
+        let late = open("n4", &["watcher"], Duration::ZERO).await;
+        n3.shutdown().await;
+        Some(late)
+    } else {
+        sleep(SECOND * 400).await;
+        None
+    };
     sleep(SECOND * 20).await;
 
     let mut all = Vec::new();
     for name in names() {
-        assert_eq!(actor(&hub, &name).pid().unwrap().node.as_str(), "n4");
+        assert_eq!(actor(&hub, &name).pid().unwrap().node.as_str(), taker);
         all.push(learned(&hub, &name).await);
     }
     all
@@ -499,10 +505,33 @@ async fn learned_on_a_node_that_starts_late(in_transit: impl AsyncFnOnce(&Hub)) 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_starts_during_a_watchers_move_reports_the_end_that_it_has_missed() {
     let crash = async |hub: &Hub| actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
-    assert_eq!(learned_on_a_node_that_starts_late(crash).await, vec![vec![EndReason::Unknown]; 9]);
+    assert_eq!(learned_after_a_slow_move("n4", crash).await, vec![vec![EndReason::Unknown]; 9]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_node_that_starts_during_a_watchers_move_reports_no_move_before_the_snapshot() {
-    assert_eq!(learned_on_a_node_that_starts_late(async |_| {}).await, vec![vec![]; 9]);
+    assert_eq!(learned_after_a_slow_move("n4", async |_| {}).await, vec![vec![]; 9]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watcher_whose_state_waits_for_minutes_learns_the_reason() {
+    let crash = async |hub: &Hub| actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
+    assert_eq!(learned_after_a_slow_move("n3", crash).await, vec![vec![fate(7)]; 9]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_during_the_watchers_snapshot_is_reported() {
+    let nodes = three(Migration::hot_swap()).await;
+    let hub = &nodes[0].1;
+    hub.start_children([spec("w", [Act::Watch("t".into())]), spec("t", []).restart(Restart::Permanent)])
+        .await
+        .unwrap();
+    sleep(SECOND).await;
+
+    let crash = async {
+        sleep(Duration::from_millis(100)).await;
+        actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
+    };
+    tokio::join!(shift(hub, "w"), crash);
+    assert_eq!(learned(hub, "w").await, [fate(7)]);
 }
