@@ -46,8 +46,7 @@ impl Hub {
             }
         };
         self.migrations.note_instance_start(step.now, &self.site, key, sequence, act);
-        self.trials
-            .instance_starts(step.now, &self.site, key, &spec.kind, sequence, act);
+        self.trials.instance_starts(step.now, key, &spec.kind, sequence, act);
 
         let mut row = Row::new(ME, dot, sequence, self.site.quorum().lineage(), token);
         let role = self.site.config().redundancy.first_role();
@@ -314,9 +313,12 @@ impl Hub {
             return;
         }
 
-        self.site
-            .supervisor
-            .note_failure(&key, &self.site.membership.me.node, reason.clone());
+        // A waiting state has noted its failure in its own words.
+        if !(kept && self.migrations.confirms_serving) {
+            self.site
+                .supervisor
+                .note_failure(&key, &self.site.membership.me.node, reason.clone());
+        }
 
         let failure = ChildFailure::StartFailed(reason.clone());
         step.emit_hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });

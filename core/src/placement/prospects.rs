@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
 use super::Placement;
 use super::targets::targets;
@@ -54,7 +54,18 @@ impl Placement {
 
         site.may_come_here(key)
             && self.can_read(site, &site.me.node, key)
+            && !self.moves_to_stand_in(site, key)
             && site.view.owners(&subject).iter().all(gives_way)
+    }
+
+    /// Whether the child is on its way to a node that stands in, and has not failed there. A try on this node would take
+    /// the child away, and a slow start would then never end.
+    pub(crate) fn moves_to_stand_in(&self, site: &Site, key: &Key) -> bool {
+        let Some(stand_in) = self.stand_in(site, key).filter(|node| *node != site.me.node) else { return false };
+        let serves_there = |row: &Row| row.state == RowState::Running && *site.registry.node_of(row) == stand_in;
+        let has_failed_there = site.supervisor.last_failure(key).is_some_and(|(node, _)| *node == stand_in);
+
+        !site.registry.peer_rows(key).any(serves_there) && !has_failed_there
     }
 
     /// The node that takes the child in place of an owner that has failed on its kind.
@@ -72,10 +83,23 @@ impl Placement {
         let claims = site.claims(record);
         let wanted = self.target_inputs(site, &subject, &claims);
 
-        match targets(&wanted, &claims).first() {
-            Some(target) if **target == site.me.node => None,
-            Some(target) => self.closed_reason(site, target, &subject.spec?.kind).cloned(),
-            None => self.unreadable_reason_on(site, wanted.owners.first()?, key),
+        let (node, reason) = match targets(&wanted, &claims).first().copied() {
+            Some(target) if *target == site.me.node => return None,
+            Some(target) => (target, self.closed_reason(site, target, &subject.spec?.kind)?.clone()),
+            None => {
+                let owner = *wanted.owners.first()?;
+                (owner, self.unreadable_reason_on(site, owner, key)?)
+            }
+        };
+        Some(format_smolstr!("node `{node}` does not take the child: {reason}"))
+    }
+
+    /// Why `node` refuses the child. A child that tries again counts as refused, since it is likely to fail again.
+    pub(super) fn lasting_refusal(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
+        let refusal = self.refusals.of_kind(site, node, &site.registry.winner(key)?.spec.kind);
+        match refusal.filter(|refusal| refusal.is_whole || refusal.names(&key.id)) {
+            Some(refusal) => Some(refusal.reason.clone()),
+            None => self.refusal_of(site, node, key),
         }
     }
 
@@ -113,13 +137,10 @@ impl Placement {
         }
 
         let with_reason = |node: &NodeId| {
-            // A child that tries again is likely to fail again.
-            let refusal = self
-                .refusals
-                .of_kind(site, node, kind)
-                .filter(|it| it.is_whole || it.names(&key.id));
-            let reason = refusal.map(|refusal| refusal.reason.clone());
-            Some((node.clone(), reason.or_else(|| self.unreadable_reason_on(site, node, key))?))
+            let reason = self
+                .lasting_refusal(site, node, key)
+                .or_else(|| self.unreadable_reason_on(site, node, key))?;
+            Some((node.clone(), reason))
         };
 
         let takers = site.view.eligible_owners(&subject).into_iter();

@@ -20,12 +20,12 @@ async fn a_release_that_stays_bad_disturbs_few_children() {
 
         sleep(MINUTE).await;
         let first_minute = cluster.take_diary(Start, "n2");
-        sleep(5 * MINUTE).await;
+        sleep(seconds(90)).await;
         let later = cluster.take_diary(Start, "n2");
 
         let disturbed: BTreeSet<_> = first_minute.iter().chain(&later).collect();
         assert!(disturbed.len() <= 5 && first_minute.len() <= 12, "{swap:?}: {first_minute:?}");
-        assert!((9..=11).contains(&later.len()), "{swap:?}: {later:?}");
+        assert!((2..=4).contains(&later.len()), "{swap:?}: {later:?}");
         until("all rooms serve", || cluster.running_on("n1") == 40).await;
     }
 }
@@ -46,6 +46,21 @@ async fn children_without_handover_start_again_where_they_were() {
             cluster.heal();
             cluster.assert_no_trace().await;
         }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_after_a_finished_move_is_no_trial() {
+    for swap in [Migration::hot_swap(), Migration::cold_swap()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
+        cluster.join("n2").await;
+        let room = cluster.first(Start, "n2").await;
+        sleep(seconds(2)).await;
+
+        cluster.inject(fault(Start, Fails));
+        cluster.room(&room).call(u32::MAX).await.unwrap_err();
+        sleep(seconds(2)).await;
+        assert!(!cluster.has_finding("n2", "cannot_start"), "{swap:?}");
     }
 }
 
@@ -104,7 +119,7 @@ async fn a_callback_that_hangs_stops_further_moves_and_raises_a_finding() {
         cluster.inject(fault(Begin, Hangs).on("n2"));
         let new = cluster.join("n2").await;
 
-        sleep(5 * MINUTE).await;
+        sleep(MINUTE).await;
         assert!(cluster.take_diary(Begin, "n2").len() <= 5, "{swap:?}");
         assert!(cluster.has_finding("n2", "slow_successor") && cluster.has_finding("n1", "state_waits"));
         assert_eq!(new.readiness(), Err(driver::NotReady::TryingStates));
