@@ -142,8 +142,8 @@ impl HubInstances {
                 ("start_hanging", "the start")
             };
             let message = format!("{callback} of {id} ({kind}) has run for {age} s, and the child handles no message");
-            let remedy =
-                "stop the child and start it again; give its waits a timeout, or move long work to `ctx.spawn`";
+            let remedy = "mend what the callback awaits, or stop the child and start it again, which loses its state; \
+                          give its waits a timeout, or move long work to `ctx.spawn`";
             Layer::of(&self.hub).warn(lasts, Symptom::new(check, kind.as_str(), &message, remedy));
         }
 
