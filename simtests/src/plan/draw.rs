@@ -178,7 +178,7 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
 
     // A drill needs one release and one hub, and restarts any node.
     let hinders_drills = [SecondHub, TwoReleases, SeedNodes, Reconfigure, Relays, Permanent];
-    point.require(!hinders_drills.into_iter().any(|it| point.has(it)), &[Drilled]);
+    point.require(!hinders_drills.into_iter().any(|it| point.has(it)), &[Drilled, CallbackOutage]);
 
     let spare = if point.faults() <= Faults::Crashes {
         nodes.saturating_sub(3)

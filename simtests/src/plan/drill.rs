@@ -37,8 +37,9 @@ pub enum Drill {
     /// A child fails on one host, on a host that returns, and everywhere. During the whole run, children move when they
     /// keep failing.
     Broken,
-    /// A release that cannot take the children is rolled out as far as readiness allows, and taken back.
-    BadRelease,
+    /// The children's callbacks fail, panic or hang during a join, a leave, a drain, a roll or a lock. Or a release that
+    /// cannot take the children is rolled out as far as readiness allows, and taken back.
+    CallbackOutage,
 }
 
 /// Each drill with its counter and its weight. Drills that fit few clusters have higher weights.
@@ -55,7 +56,7 @@ pub(crate) const DRILLS: [(Drill, &str, u64); 13] = [
     (Drill::DrainAndReboot, "drill_drain_and_reboot", 5),
     (Drill::Survivors, "drill_survivors", 10),
     (Drill::Broken, "drill_broken", 3),
-    (Drill::BadRelease, "drill_bad_release", 6),
+    (Drill::CallbackOutage, "drill_callback_outage", 6),
 ];
 
 impl Drill {
@@ -71,7 +72,7 @@ impl Drill {
             Drill::Outage => has_quorum || bounds.hands_over,
             Drill::Visitor | Drill::Rename | Drill::Shrink | Drill::Cookie | Drill::Setting => may_lose_nodes,
             Drill::Broken => may_lose_nodes && !bounds.guided,
-            Drill::BadRelease => may_lose_nodes && !bounds.guided && bounds.all_hand_over,
+            Drill::CallbackOutage => may_lose_nodes,
             Drill::KillAndRestart => has_quorum && disks,
             Drill::DrainAndReboot => may_lose_nodes && disks,
             Drill::Survivors => has_quorum && matches!(hub.partition, Partition::MajorityQuorum { .. }),
@@ -91,7 +92,23 @@ pub(super) fn draw(point: &Point, hub: &HubConfig, bounds: &Bounds, random: &mut
         .filter(|(drill, ..)| drill.fits(hub, bounds, point.has(Feature::Disks)));
     // KEPT judges only an outage of such a cluster.
     let kept = (bounds.quorum > 0 && bounds.all_hand_over).then_some((Drill::Outage, 50));
-    random
-        .weighted(fitting.map(|(drill, _, weight)| (drill, weight)).chain(kept))
+    let drill = random.weighted(fitting.map(|(drill, _, weight)| (drill, weight)).chain(kept));
+
+    let has_outage = point.has(Feature::CallbackOutage) && Drill::CallbackOutage.fits(hub, bounds, false);
+    drill
         .filter(|_| point.has(Feature::Drilled))
+        .or(has_outage.then_some(Drill::CallbackOutage))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::{Options, Plan};
+
+    #[test]
+    fn a_tenth_of_the_gates_seeds_draw_an_outage_of_callbacks() {
+        let drill = |seed| Plan::draw(&Options { seed, ..Options::default() }).setup.drill;
+        let outages = (0..600).filter(|seed| drill(*seed) == Some(Drill::CallbackOutage)).count();
+        assert!(outages >= 60, "{outages}");
+    }
 }

@@ -33,19 +33,11 @@ const PROFILES: [(&str, &str); 12] = [
 pub(super) const CHAIN_SETTINGS: [&str; 3] =
     ["divergence cold-swap -Disks", "majority-quorum cold-handover Disks", "majority-quorum hot-handover -Disks"];
 
-/// The drill with a bad release needs handover, and a hub that can spare a node.
-const BAD_RELEASE_SETTINGS: [&str; 4] = [
-    "hot-handover divergence -Settings",
-    "cold-handover divergence -Settings",
-    "hot-handover majority-quorum -Settings",
-    "cold-handover majority-quorum -Settings",
-];
-
 /// The words of all options.
 pub(super) fn words(options: &Options) -> String {
     let is_preset = options.profile != Profile::Swarm || options.focus.is_some() || options.drill.is_some();
     let parts = [
-        is_preset.then_some("-Planned -Crashes -Calm"),
+        is_preset.then_some("-Planned -Crashes -Calm -CallbackOutage"),
         options.seconds.map(|_| "-Chain"),
         Some(PROFILES[options.profile as usize].1),
         options.focus.map(Focus::words),
@@ -53,7 +45,6 @@ pub(super) fn words(options: &Options) -> String {
             .drill
             .map(|_| "-SecondHub -TwoReleases -SeedNodes -Reconfigure -Relays -Permanent -TwoNodes"),
         matches!(options.drill, Some(Drill::KillAndRestart | Drill::DrainAndReboot)).then_some("Disks"),
-        (options.drill == Some(Drill::BadRelease)).then_some(BAD_RELEASE_SETTINGS[(options.seed % 4) as usize]),
         // A strategy that the caller has chosen stays in effect.
         options.fixed_strategies().next().map(|_| "-Settings -Reconfigure"),
     ];

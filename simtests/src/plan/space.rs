@@ -108,6 +108,7 @@ space! {
         LongRest        3%     1 to 1     Planned    "The converged cluster must stay idle for a long time."
         CalmSpan      100%     1 to 1     Planned    "A busy child moves once the cluster has converged."
         Drilled        70%     1 to 1     Remembered "The run ends with a drill."
+        CallbackOutage 40%     1 to 1     Planned    "A run without another drill ends with an outage of callbacks."
     }
     Condition {
         Disks          50%   128 to 4000  Planned    "Nodes have disks. The mean time between two saves."

@@ -11,6 +11,7 @@ use crate::oracles::bounds::Bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen, Violation};
 use crate::plan::decisions::{Decisions, Setup};
+use crate::plan::drill::Drill;
 use crate::plan::generator::Generator;
 use crate::plan::mail::bursts_before;
 use crate::plan::space::Feature;
@@ -359,8 +360,9 @@ impl Run {
 
         self.stage = Stage::Join;
 
-        // The drills and trials have faults of their own.
-        if self.setup.contract.is_some_and(|contract| contract.faults <= Faults::Crashes) {
+        // The drills and trials have faults of their own. An outage of callbacks needs only planned acts.
+        let is_healthy = self.setup.contract.is_some_and(|contract| contract.faults <= Faults::Crashes);
+        if is_healthy && self.setup.drill != Some(Drill::CallbackOutage) {
             return self.calm_span(&survivors);
         }
 
@@ -371,8 +373,10 @@ impl Run {
             return self.drill(drill, &survivors);
         }
 
-        let survivors = self.join(survivors);
-        self.trial(&survivors);
+        if !is_healthy {
+            let survivors = self.join(survivors);
+            self.trial(&survivors);
+        }
     }
 
     /// Joiners that lose a link search for another 20 s, and finish their round of 3 s, before they found a cluster.

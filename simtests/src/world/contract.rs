@@ -240,6 +240,11 @@ impl World {
         }
     }
 
+    /// Lowers the contract for a fault that is no act.
+    pub(super) fn allow_faults(&mut self, faults: Faults) {
+        self.lower(Contract::STRONGEST.with(faults), true);
+    }
+
     fn lower(&mut self, needed: Contract, changes_survive: bool) {
         let state = &mut self.contract_state;
         let after = (state.contract.or(needed), state.changes_survive && changes_survive);

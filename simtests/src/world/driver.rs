@@ -6,7 +6,7 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
-use process_hub_core::{LoadSample, StateUse};
+use process_hub_core::{LoadSample, Node, StateUse};
 
 use super::World;
 use super::context::context;
@@ -118,6 +118,8 @@ impl World {
         self.count_monitor(&reply);
 
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
+            let account = self.node(host).and_then(Node::leave_account);
+            self.callbacks.accounts.extend(account.map(|account| (host, account)));
             self.departed_hosts.push(host);
         }
         if let (Reply::Stayed(_), Some(process)) = (&reply, &mut self.hosts[host].process) {

@@ -32,7 +32,7 @@ pub(crate) enum Event {
 }
 
 /// A host and the number of one of its incarnations.
-pub(super) type ProcessId = (HostId, u32);
+pub(crate) type ProcessId = (HostId, u32);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Task {
@@ -73,8 +73,8 @@ pub(crate) enum ChildStep {
     SnapshotPending { attempt: u32, is_busy: bool },
     /// The instance has adopted a handed-over state.
     StateAdopted,
-    /// The successor has failed its last try to serve.
-    CannotServe,
+    /// The instance's `begin_serving` returns.
+    ServingBegun,
     /// The alter handlers have returned the instance's spec.
     Altered,
     /// The instance's idle time is over.

@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use process_hub_core::ExitReason;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, Trial};
 use process_hub_core::id::ChildId;
 
 use super::World;
-use super::bad_release::Release;
 use super::child::Outcome;
 use super::context::context;
 use super::event::ChildStep;
@@ -18,8 +17,7 @@ use crate::oracles::seen::Seen;
 
 impl World {
     pub(super) fn start_child(&mut self, host: HostId, sequence: u64, id: &ChildId, standby: bool) {
-        let is_unknown = self.cannot_read(host, id) || self.release_of(host) == Release::LacksKinds;
-        let fails = self.hosts[host].starts_fail || is_unknown || self.breakages.fails_start(host, id);
+        let fails = self.hosts[host].starts_fail || self.cannot_read(host, id) || self.breakages.fails_start(host, id);
         self.draw_monitors(host, sequence);
         self.hosts[host]
             .children
@@ -27,12 +25,17 @@ impl World {
     }
 
     pub(super) fn serve_child(&mut self, host: HostId, sequence: u64) {
-        if self.begin_to_fail(host, sequence) {
-            return;
+        if self.will_fail_to_serve(host, sequence) {
+            return self.hosts[host].children.try_to_serve(context!(self), sequence);
         }
+        self.finish_serving(host, sequence);
+    }
 
+    fn finish_serving(&mut self, host: HostId, sequence: u64) {
         if self.hosts[host].children.serve(sequence) {
+            self.note_serving(host, sequence);
             self.notify_oracles(&Seen::Serving { host, sequence });
+            self.report_trial(host, sequence, Trial::Passed);
         }
         self.begin_next_message(host, sequence);
     }
@@ -69,6 +72,10 @@ impl World {
     }
 
     pub(super) fn child_step(&mut self, host: HostId, sequence: u64, step: ChildStep) {
+        if self.strike_callback(host, sequence, step) {
+            return;
+        }
+
         if let Some(outcome) = self.hosts[host].children.step(context!(self), sequence, step, &self.breakages) {
             self.pass_on(host, sequence, outcome);
         }
@@ -80,6 +87,7 @@ impl World {
             Outcome::Event(event) => self.send_child_event(host, sequence, event),
             Outcome::Up { serves } => {
                 if serves {
+                    self.note_serving(host, sequence);
                     self.notify_oracles(&Seen::Serving { host, sequence });
                 }
                 self.send_child_event(host, sequence, ChildEvent::Started);
@@ -117,13 +125,10 @@ impl World {
                 let state = if refuses { Err("told to refuse".into()) } else { Ok(state) };
                 self.send_child_event(host, sequence, ChildEvent::State { attempt, state, queued });
             }
-            Outcome::CannotServe => self.give_up_serving(host, sequence),
-            Outcome::Adopted { state, merge: false, .. } if !self.try_state(host, sequence, state) => {
-                let result = Err("a field is missing".into());
-                self.send_child_event(host, sequence, ChildEvent::StateTaken { result });
-            }
+            Outcome::ServingBegun => self.finish_serving(host, sequence),
             Outcome::Adopted { state, ref operations, merge } => {
                 self.notify_oracles(&Seen::StateAdopted { host, sequence, state, operations, merge });
+                self.report_trial(host, sequence, Trial::Pending);
                 self.send_child_event(host, sequence, ChildEvent::StateTaken { result: Ok(()) });
             }
         }

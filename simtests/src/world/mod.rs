@@ -12,8 +12,8 @@
 //! | `operator` | `steering` |
 
 pub(crate) mod act;
-pub(crate) mod bad_release;
 pub(crate) mod breakage;
+pub(crate) mod callback_outage;
 pub(crate) mod child;
 mod clock;
 mod codec;
@@ -141,7 +141,7 @@ pub(crate) struct World {
     pub(crate) net_faults: NetFaults,
     pub(crate) child_faults: ChildFaults,
     pub(crate) breakages: breakage::Breakages,
-    pub(crate) releases: bad_release::Releases,
+    pub(crate) callbacks: callback_outage::Callbacks,
     queue: Queue,
     pub(crate) dice: Dice,
     /// Whether the faults are over.
@@ -224,7 +224,7 @@ impl World {
             net_faults: NetFaults::default(),
             child_faults: ChildFaults::default(),
             breakages: breakage::Breakages::default(),
-            releases: bad_release::Releases::default(),
+            callbacks: callback_outage::Callbacks::default(),
             queue: Queue::default(),
             dice: Dice::drawn(seed),
             healed: false,

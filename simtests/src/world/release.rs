@@ -118,6 +118,10 @@ impl World {
     /// Simulates the driver's check of a child's spec after its registry entry has changed. If the host cannot read the
     /// spec, notifies the node, once for each start of the child.
     pub(super) fn check_spec(&mut self, host: HostId, child: &ChildId) {
+        if self.finds_unreadable(host, child) {
+            return self.defer_arrival(host, Arrival::Unreadable { id: child.clone() });
+        }
+
         let hub = self.hub(host).filter(|_| self.cannot_read(host, child));
         let Some(start) = hub
             .and_then(|hub| hub.registry().lookup(child)?.spec)

@@ -286,6 +286,7 @@ impl Setup {
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
         world.has_alter_handlers = self.altering;
         world.breakages.max_failures = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
+        world.callbacks.reports_trials = self.drill == Some(Drill::CallbackOutage);
         world.has_disks = self.disks;
         world.disks_lag = self.disks_lag;
         world.clocks_jump = self.clocks_jump;

@@ -77,6 +77,10 @@ impl Outage {
         acts
     }
 
+    pub(crate) fn cut_all_links_at_once(self, world: &World) -> Vec<(u64, Act)> {
+        self.cut(world, |_, _| true)
+    }
+
     fn cut(self, world: &World, is_cut: impl Fn(HostId, HostId) -> bool) -> Vec<(u64, Act)> {
         let cut = links(world.hosts.len()).filter(|(from, to)| is_cut(*from, *to));
         cut.flat_map(|(from, to)| [(self.from, Act::Cut { from, to }), (self.until, Act::Uncut { from, to })])

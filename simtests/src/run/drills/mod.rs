@@ -1,8 +1,8 @@
 //! Carries out a [`Drill`] on a converged cluster. The oracles (the simulator's invariant checks) run at each step. A
 //! drill adds only the checks that depend on the operator's intent.
 
-mod bad_release;
 mod broken;
+mod callback_outage;
 mod names;
 mod outages;
 mod restarts;
@@ -26,8 +26,9 @@ use crate::plan::drill::Drill;
 impl Run {
     /// The run's drill, unless it no longer fits the cluster after the faults.
     pub(super) fn fitting_drill(&self, survivors: &[HostId]) -> Option<Drill> {
+        let fewest = if self.setup.drill == Some(Drill::CallbackOutage) { 2 } else { 3 };
         let is_whole =
-            survivors.len() == self.world.hosts.len() && survivors.len() > 2 && self.world.can_rejoin(survivors);
+            survivors.len() == self.world.hosts.len() && survivors.len() >= fewest && self.world.can_rejoin(survivors);
         let serves = survivors
             .iter()
             .all(|host| self.world.hub(*host).is_some_and(|hub| !hub.is_locked()));
@@ -64,7 +65,7 @@ impl Run {
             Drill::Setting => self.set_and_restart(&hosts, random),
             Drill::DrainAndReboot => self.drain_and_reboot(&hosts, random),
             Drill::Broken => self.break_children(&hosts, random),
-            Drill::BadRelease => self.roll_out_bad_release(&hosts, random),
+            Drill::CallbackOutage => self.fail_callbacks(&hosts, random),
             Drill::Survivors => self.reset_to_survivors(&mut hosts, random),
         };
 
@@ -75,10 +76,8 @@ impl Run {
         hosts.sort_unstable();
         self.check_recovery(&hosts, random);
         let left = self.declared_at(hosts[0]);
-        // A child that is not restarted ends with a failure to begin serving.
-        let lost = declared
-            .iter()
-            .find(|id| !left.contains(id) && !self.was_lost_by_serving(id, 0));
+        // The outage of callbacks has judged which children may end.
+        let lost = declared.iter().find(|id| !left.contains(id) && drill != Drill::CallbackOutage);
         self.report_check(hosts[0], "a drill", lost.map(|id| format!("child {id} is no longer declared")));
     }
 

@@ -63,7 +63,7 @@ impl Run {
     }
 
     /// Carries out timed actions, and waits until the last stall has ended.
-    fn play_acts(&mut self, mut acts: Vec<(u64, Act)>) -> Option<()> {
+    pub(super) fn play_acts(&mut self, mut acts: Vec<(u64, Act)>) -> Option<()> {
         acts.sort_by_key(|(at, _)| *at);
         let mut ends = 0;
         for (at, act) in acts {

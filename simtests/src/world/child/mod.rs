@@ -15,6 +15,7 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Queued};
 
 use super::breakage::Breakages;
+use super::callback_outage::Callback;
 use super::context::Context;
 use super::event::{ChildStep, Event, ProcessId, Task};
 use super::quirks::{Occasion, QuirkKind, Roll};
@@ -85,6 +86,8 @@ struct Instance {
     stage: Stage,
     /// The instance takes seconds to start.
     hangs_on_start: bool,
+    /// A callback of the instance hangs in an outage.
+    is_stuck: bool,
     /// The instance has asked to defer its move.
     defers_move: bool,
     /// The instance was asked to stop while it was still starting.
@@ -145,7 +148,7 @@ pub(super) enum Outcome {
         operations: Vec<u64>,
         merge: bool,
     },
-    CannotServe,
+    ServingBegun,
 }
 
 /// The instances of one process, by their sequence numbers.
@@ -193,6 +196,7 @@ impl Children {
             id,
             stage: Stage::Starting,
             hangs_on_start: hangs,
+            is_stuck: false,
             defers_move: false,
             is_stop_requested: false,
             handled_count: 0,
@@ -272,7 +276,7 @@ impl Children {
                 // Like the real driver, kill an instance that is still starting at the deadline.
                 return it.schedule(cx, deadline, ChildStep::Killed);
             }
-            Stage::Up if hangs => it.schedule(cx, deadline, ChildStep::Killed),
+            Stage::Up if hangs || it.is_stuck => it.schedule(cx, deadline, ChildStep::Killed),
             Stage::Up => it.schedule(cx, takes, ChildStep::Stopped),
         }
 
@@ -300,7 +304,7 @@ impl Children {
             (ChildStep::Up, Stage::Starting) => Some(it.come_up(cx, broken)),
             (ChildStep::Fail, Stage::Starting) => {
                 cx.count("child_start_fails");
-                self.end(sequence, failed("told to fail"))
+                self.fail_start(sequence)
             }
             (ChildStep::GiveUp, Stage::Stopping) => self.end(sequence, failed("stopped while it started")),
             (ChildStep::Killed, Stage::Starting) => self.end(sequence, failed("killed as it started")),
@@ -326,8 +330,8 @@ impl Children {
             }
             (ChildStep::StateAdopted, Stage::Up) => it.finish_adoption(cx),
             // Like the real driver, let a successor that is asked for its state hand that state on.
-            (ChildStep::CannotServe, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
-                Some(Outcome::CannotServe)
+            (ChildStep::ServingBegun, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
+                Some(Outcome::ServingBegun)
             }
             // The drawn time stands for all ticks of the timer, so that the end can race with any message.
             (ChildStep::Idle, Stage::Up) if may_fail && idle::is_over(u8::MAX, it.mailbox.len()) => {
@@ -336,6 +340,34 @@ impl Children {
             }
             _ => None,
         }
+    }
+
+    /// The callback that returns in this step, unless the step is outdated.
+    pub(super) fn returning_callback(&self, sequence: u64, step: ChildStep) -> Option<Callback> {
+        let it = self.instances.get(&sequence)?;
+        match (step, it.stage) {
+            (ChildStep::Up, Stage::Starting) => Some(Callback::Start),
+            (ChildStep::StateAdopted, Stage::Up) if it.standby => Some(Callback::AcceptHandover),
+            (ChildStep::ServingBegun, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
+                Some(Callback::BeginServing)
+            }
+            _ => None,
+        }
+    }
+
+    /// Postpones the return of a callback to the time `until`.
+    pub(super) fn hang(&mut self, cx: &mut Context<'_>, sequence: u64, step: ChildStep, until: u64) {
+        let Some(it) = self.instances.get_mut(&sequence) else { return };
+        it.is_stuck = true;
+        it.schedule(cx, until - cx.now, step);
+    }
+
+    pub(super) fn end_hang(&mut self, sequence: u64) {
+        self.instances.entry(sequence).and_modify(|it| it.is_stuck = false);
+    }
+
+    pub(super) fn fail_start(&mut self, sequence: u64) -> Option<Outcome> {
+        self.end(sequence, ChildEvent::StartFailed { reason: "told to fail".into() })
     }
 
     /// Makes an instance exit with an error, if it is up.
