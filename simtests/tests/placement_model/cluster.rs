@@ -2,9 +2,10 @@
 
 use crate::handover::Partner;
 use crate::hub::Hub;
+use crate::locks::Histories;
 use crate::node::{Effect, Event, Node};
 use crate::truth::Truth;
-use crate::words::{Body, Boot, Message, NODES};
+use crate::words::{Body, Boot, Message, NODES, Phase};
 
 /// A state of the model.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -20,6 +21,7 @@ pub(crate) struct Cluster {
     /// Which requests of the script were made: one bit each.
     pub(crate) asked: u8,
     pub(crate) now: u8,
+    pub(crate) histories: Histories,
     pub(crate) truth: Truth,
 }
 
@@ -40,6 +42,8 @@ pub(crate) struct Budget {
     pub(crate) failures: u8,
     /// An instance ends by itself, for good.
     pub(crate) ends: u8,
+    /// An instance's `begin_serving` fails.
+    pub(crate) callbacks: u8,
     pub(crate) ticks: u8,
 }
 
@@ -63,23 +67,52 @@ impl Cluster {
     }
 
     pub(crate) fn step(&mut self, hub: &Hub, at: usize, event: Event) {
+        let keeps_history = hub.leases && hub.hands_over();
+        let before = keeps_history.then(|| self.nodes[at].clone());
+        let was_beginning = self.nodes[at].is_beginning(0);
         let effects = self.nodes[at].step(hub, self.now, event);
+        if let Some(before) = &before {
+            self.histories.record_step(before, &self.nodes[at]);
+        }
+
         // Record which nodes are still in touch before applying the effects: a node that drops a member may act on the
         // loss in the same step.
         self.truth.part(&self.nodes);
 
+        // A successor counts from its order to serve, as any other instance counts from its start.
+        let node = &self.nodes[at];
+        let is_successor = node.own().claims[0].is_some_and(|claim| claim.phase != Phase::Serving);
+        if is_successor && node.is_beginning(0) && !was_beginning {
+            self.truth.begins(&self.nodes, at, 0);
+        }
+
         for effect in effects {
             match effect {
                 Effect::Send { to, body } => self.send(at, to, body),
-                Effect::Serves { child } => self.truth.serves(hub, &self.nodes, at, child),
-                Effect::ServesAgain { child } => self.truth.serves_again(hub, &self.nodes, at, child),
+                Effect::Serves { child } => {
+                    self.truth.begins(&self.nodes, at, child);
+                    self.truth.serves_again(hub, &self.nodes, at, child);
+                    self.truth.uses_state(hub, &mut self.nodes, at, child);
+                }
+                Effect::ServesAgain { child } => {
+                    self.truth.serves_again(hub, &self.nodes, at, child);
+                    self.truth.uses_state(hub, &mut self.nodes, at, child);
+                }
+                Effect::Overtakes { absent } if keeps_history => self.histories.record_start(at, absent),
+                Effect::Overtakes { .. } => {}
                 Effect::HandsOver { child, heir } => {
                     let source =
                         Partner { node: at, boot: self.nodes[at].boot, sequence: self.nodes[at].sequences[child] };
+                    let state = self.nodes[at].instances[child].state;
                     if self.nodes[heir.node].is_up() {
-                        self.step(hub, heir.node, Event::Offered { child, heir, source });
+                        self.step(hub, heir.node, Event::Offered { child, heir, source, state });
                     }
                 }
+                Effect::Aborts { child, heir } if self.nodes[heir.node].is_up() => {
+                    let token = self.nodes[at].token;
+                    self.step(hub, heir.node, Event::Aborted { child, heir, token });
+                }
+                Effect::Aborts { .. } => {}
                 Effect::Promoted { child } => self.truth.promoted(&self.nodes, at, child),
             }
         }

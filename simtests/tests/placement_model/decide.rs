@@ -76,7 +76,11 @@ impl Decision<'_> {
             serving.sort_by_key(|claim| Reverse(rank(claim)));
         }
 
+        let mut kept = self.all(Phase::Kept);
+        kept.sort_by_key(|claim| Reverse(rank(claim)));
+
         self.end(&self.misplaced(Phase::Waiting));
+        self.end(&self.misplaced(Phase::Inheriting));
         match (&serving[..], self.targets.first()) {
             ([_, _, ..], _) => {
                 for (node, _) in serving[1..].iter() {
@@ -85,7 +89,11 @@ impl Decision<'_> {
                 self.end(&standbys);
             }
             _ if !self.acts.is_empty() => {}
-            ([], _) => self.start_without_state(&standbys),
+            ([], _) if kept.is_empty() => self.start_without_state(&standbys),
+            ([], _) if kept.len() > 1 && self.hub.leases => self.end(&[&kept[1..], &standbys].concat()),
+            ([], Some(target)) => self.hand_over(kept[0].0, *target),
+            ([], None) => {}
+            ([one], _) if !kept.is_empty() => self.resolve_kept_states(one, &kept),
             ([_], None) => self.end(&[serving, standbys].concat()),
             ([(node, _)], Some(target)) if node == target => self.end(&standbys),
             ([(source, _)], Some(target)) => self.hand_over(*source, *target),
@@ -94,7 +102,8 @@ impl Decision<'_> {
 
     /// Handles the case that no copy serves. Only in this case does the home order a standby to serve.
     fn start_without_state(&mut self, standbys: &[(usize, Claim)]) {
-        match (standbys, self.all(Phase::Waiting).is_empty()) {
+        let is_starting = !self.all(Phase::Waiting).is_empty() || !self.all(Phase::Inheriting).is_empty();
+        match (standbys, !is_starting) {
             ([], _) => self.fill(1, Act::Run),
             ([(heir, _)], true) if self.hub.keeps(Rule::Succession) => self.grant(*heir, Act::Serve),
             ([_, others @ ..], true) | (others, false) => self.end(others),
@@ -109,7 +118,21 @@ impl Decision<'_> {
             Some(Claim { phase: Phase::Standby, sequence, .. }) => {
                 self.grant(source, Act::HandOver { to: target, sequence });
             }
+            Some(Claim { phase: Phase::Kept, .. }) => self.grant(target, Act::Run),
             Some(_) => {}
+        }
+    }
+
+    /// Handles a serving copy beside kept states. The copy may be the frozen predecessor of a later state.
+    fn resolve_kept_states(&mut self, one: &(usize, Claim), kept: &[(usize, Claim)]) {
+        self.end(&self.all(Phase::Standby));
+        let may_be_frozen = self.hub.leases || !self.targets.contains(&one.0);
+        if may_be_frozen && rank(&kept[0]) > rank(one) {
+            return self.grant(one.0, Act::Yield);
+        }
+
+        for (node, _) in kept {
+            self.grant(*node, if self.hub.leases { Act::End } else { Act::Yield });
         }
     }
 

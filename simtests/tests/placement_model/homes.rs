@@ -68,10 +68,16 @@ impl Node {
             act,
         };
 
-        decide(hub, start, claims, &wanted.targets(claims))
-            .into_iter()
-            .map(grant)
-            .collect()
+        // A child stays where it is while its target refuses it.
+        let mut targets = wanted.targets(claims);
+        let holder = claims
+            .iter()
+            .find(|(_, claim)| claim.has_state() || claim.phase == Phase::Inheriting);
+        if let Some((holder, _)) = holder.filter(|_| targets.iter().any(|target| self.reports[*target].refuses)) {
+            targets = vec![*holder];
+        }
+
+        decide(hub, start, claims, &targets).into_iter().map(grant).collect()
     }
 
     /// Withdraws the pending grants that are not in `decision`. Returns true if no withdrawal is pending.
@@ -113,6 +119,7 @@ impl Node {
     /// delays a child that runs on its home.
     fn has_continuity(&self, hub: &Hub, grant: &Grant) -> bool {
         grant.act == Act::Run
+            && grant.claim.is_none()
             && (grant.to == self.at || !hub.keeps(Rule::OnItself))
             && (self.continuity[grant.child] || !hub.keeps(Rule::Continuity))
             && !self.unseen[grant.child]

@@ -55,6 +55,14 @@ pub(crate) enum Rule {
     /// Handover, with leases: if the new copy's node is lost after the commit, the old copy resumes only once all
     /// members have confirmed the view.
     LostHeirs,
+    /// Handover: the source keeps its state until it sees the standby serve.
+    ServingEndsMove,
+    /// Handover: a node keeps the state of an instance that cannot resume.
+    WaitingStates,
+    /// Handover: a node keeps the snapshot of a failed standby if the sender is gone.
+    Orphans,
+    /// Handover, with leases: a state that was kept through a lock is used only if no other instance has served.
+    ProvenStates,
     /// M2: a failed instance keeps its claim, and so still counts as a copy, during the back-off before its restart.
     LastingClaims,
     /// V2, with leases: a node marks a view only after the leases that it granted to non-members have expired.
@@ -79,6 +87,9 @@ pub(crate) struct Hub {
     pub(crate) hot: bool,
     /// Two of three nodes are a quorum, and a node serves only with a lease.
     pub(crate) leases: bool,
+    /// Whether the truth tracks the states. That needs leases or no partition, and instances that fail only in their
+    /// callbacks.
+    pub(crate) judges_states: bool,
     /// For each child, the nodes in the order in which the hash ring prefers them.
     pub(crate) rings: [[usize; NODES]; CHILDREN],
     /// For each start, the node that it is mapped to, if any.

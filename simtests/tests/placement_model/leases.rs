@@ -90,7 +90,7 @@ impl Node {
         lease.confirmed |= lease.round.confirms && lease.round.in_my_view.has_all(members);
     }
 
-    /// If the lease has expired, ends all instances. The node counts as a new member from then on.
+    /// If the lease has expired, ends all instances and keeps their states. The node counts as a new member from then on.
     pub(crate) fn expire(&mut self, hub: &Hub, now: u8) {
         if !hub.leases || self.lease.locked || now < self.lease.until {
             return;
@@ -102,7 +102,7 @@ impl Node {
         self.own_mut().term += 1;
 
         for child in 0..CHILDREN {
-            self.unclaim(child);
+            self.lock_instance(hub, child);
         }
     }
 

@@ -9,7 +9,8 @@
 //! | `decide` | which grants a home issues | `targets`, `decide` |
 //! | M1 to M4 | how members carry out grants | `members` |
 //! | pins | where operators want a child | `declared` |
-//! | handover | how source and standby commit | `handover` |
+//! | handover | how source and standby commit, and begin to serve | `handover` |
+//! | locks | which state goes on after a lost lease | `locks` |
 //!
 //! The modules: `cluster` holds three model nodes. `scenario` lists requests and faults, which the checker tries in
 //! every order. `truth` tracks the instances that really run, and `properties` has the invariants. `without` omits each
@@ -30,6 +31,7 @@ mod handover;
 mod homes;
 mod hub;
 mod leases;
+mod locks;
 mod members;
 mod node;
 mod properties;

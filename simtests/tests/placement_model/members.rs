@@ -4,7 +4,7 @@
 //! carrying it out are two steps here, and the checker may put any action between them.
 
 use crate::hub::{Hub, Rule};
-use crate::node::{Effect, Node};
+use crate::node::{Effect, Instance, Node};
 use crate::words::{Act, Body, Claim, Grant, Phase, View};
 
 impl Node {
@@ -45,10 +45,21 @@ impl Node {
     /// grant, and it commits only to a standby that the standby's node has reported.
     pub(crate) fn can_carry_out(&self, hub: &Hub, grant: &Grant) -> bool {
         let phase = |to, sequence| self.claim_of(grant.child, to, sequence).map(|claim| claim.phase);
-        self.instances[grant.child].heir.is_none()
+        let claim = self.own().claims[grant.child];
+        let instance = &self.instances[grant.child];
+        // A kept state yields only to a copy that serves, which merges the state.
+        let rivals: &[Phase] = match claim.map(|claim| claim.phase) {
+            Some(Phase::Kept) => &[Phase::Serving],
+            _ => &[Phase::Serving, Phase::Kept],
+        };
+
+        instance.heir.is_none()
+            && !instance.is_unproven
             && match grant.act {
-                Act::HandOver { to, sequence } => phase(to, sequence) == Some(Phase::Standby),
-                Act::Yield => self.has_other_serving_copy(grant.child) || !hub.keeps(Rule::KeepSuccessor),
+                Act::HandOver { to, sequence } => {
+                    phase(to, sequence) == Some(Phase::Standby) && !self.is_beginning(grant.child)
+                }
+                Act::Yield => self.has_rival(grant.child, rivals) || !hub.keeps(Rule::KeepSuccessor),
                 _ => true,
             }
     }
@@ -58,17 +69,22 @@ impl Node {
         match (grant.act, &mut self.own_mut().claims[child]) {
             (Act::Run | Act::Replace, None) => {
                 self.claim(hub, child, start, Phase::Serving);
+                effects.push(Effect::Overtakes { absent: self.absent() });
                 effects.push(Effect::Serves { child });
+            }
+            (Act::Run, Some(Claim { phase: Phase::Kept, .. })) => {
+                self.claim(hub, child, start, Phase::Inheriting);
+                self.begin_serving(child);
             }
             (Act::StandBy, None) => {
                 self.claim(hub, child, start, Phase::Standby);
                 self.instances[child].standby_epoch = Some(self.view.epoch);
             }
             (Act::Run | Act::Replace | Act::StandBy, Some(_)) | (_, None) => {}
-            (Act::End | Act::Yield, Some(_)) => self.end(child),
+            (Act::End | Act::Yield, Some(_)) => self.end(hub, child),
             // Return early to keep the grant pending, because a commit does not change the claim.
             (Act::HandOver { to, sequence }, Some(_)) => return self.commit(child, to, sequence, effects),
-            (Act::Serve, Some(_)) => self.succeed(child, effects),
+            (Act::Serve, Some(_)) => self.succeed(hub, child),
             (Act::Demote, Some(claim)) => claim.active = false,
             (Act::Promote, Some(claim)) => {
                 claim.active = true;
@@ -92,27 +108,32 @@ impl Node {
     /// concurrent start, and one whose successor in a handover serves. The member may also give up a restart. The
     /// child's home (its deciding node) decides everything else, since two nodes that decided locally could both end
     /// their copies.
-    pub(crate) fn supervise(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
+    pub(crate) fn supervise(&mut self, hub: &Hub, child: usize) {
         if let Some(claim) = self.own().claims[child]
             && (Some(claim.start) != self.declared[child].winner()
                 || claim.phase == Phase::Waiting && !self.may_keep_claim(hub, child))
         {
-            self.end(child);
+            self.end(hub, child);
         }
 
-        self.resolve_commit(hub, child, effects);
+        self.resolve_commit(hub, child);
         let claim = self.own().claim_without_token(child);
         self.received[child].take_if(|grant| grant.claim != claim && hub.keeps(Rule::NamedClaims));
     }
 
-    /// Asks the instance to stop. If it has failed and is only waiting to restart, removes its claim at once.
-    pub(crate) fn end(&mut self, child: usize) {
+    /// Asks the instance to stop. If it has ended and only waits to restart, or has left a state, removes its claim at
+    /// once.
+    pub(crate) fn end(&mut self, hub: &Hub, child: usize) {
         let serves = self.may_serve(child);
         match self.own().claims[child] {
-            Some(Claim { phase: Phase::Waiting, .. }) => self.unclaim(child),
+            Some(Claim { phase: Phase::Waiting | Phase::Kept, .. }) => self.unclaim(child),
             Some(claim) if !claim.is_ending() => {
-                self.unclaim(child);
-                self.instances[child].published = Some(claim);
+                self.instances[child] = Instance {
+                    published: Some(claim),
+                    keeps_state: self.must_keep_state(hub, child),
+                    state: self.instances[child].state,
+                    ..Instance::default()
+                };
                 self.own_mut().claims[child] = Some(Claim { phase: Phase::Ending { serves }, ..claim });
             }
             _ => {}
@@ -129,8 +150,11 @@ impl Node {
     pub(crate) fn fail(&mut self, hub: &Hub, child: usize) {
         match self.own().claims[child] {
             Some(Claim { start, .. }) if self.may_serve(child) && self.may_keep_claim(hub, child) => {
+                self.instances[child].state = Default::default();
                 self.claim(hub, child, start, Phase::Waiting);
             }
+            // A frozen copy has given its snapshot.
+            Some(_) if !self.may_serve(child) => self.keep_state(child),
             _ => self.unclaim(child),
         }
     }

@@ -6,6 +6,7 @@ use crate::homes::Pending;
 use crate::hub::Hub;
 use crate::leases::Lease;
 use crate::targets::Wanted;
+use crate::truth::State;
 use crate::words::{Body, Boot, CHILDREN, Claim, Grant, Message, NODES, Nodes, Phase, Report, Steer, View};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -66,6 +67,14 @@ pub(crate) struct Instance {
     pub(crate) predecessor: Option<(Partner, u8)>,
     /// The epoch in which this instance became a standby. To serve in a later epoch it needs a new token.
     pub(crate) standby_epoch: Option<u8>,
+    /// While the instance's `begin_serving` runs, the nodes that were absent when that callback began.
+    pub(crate) begins_without: Option<Nodes>,
+    /// Whether the state outlives the instance, which is ending.
+    pub(crate) keeps_state: bool,
+    /// Whether the state was kept through a lock, and may no longer be the newest.
+    pub(crate) is_unproven: bool,
+    /// The truth about the instance's state. No rule reads it.
+    pub(crate) state: State,
 }
 
 /// An input of a node.
@@ -106,10 +115,33 @@ pub(crate) enum Event {
         child: usize,
         heir: Partner,
         source: Partner,
+        state: State,
+    },
+    /// A source rejects a standby, and shows its own token.
+    Aborted {
+        child: usize,
+        heir: Partner,
+        token: u8,
     },
     /// A standby receives the commit of its source.
     Committed {
         child: usize,
+    },
+    /// An instance's `begin_serving` returns.
+    Begun {
+        child: usize,
+        has_succeeded: bool,
+    },
+    /// The node lets a child try again whose successor has failed here.
+    Retry,
+    /// A node with an unproven state asks whether this node's instance has served.
+    NotNeeded {
+        child: usize,
+    },
+    /// The members have answered that question.
+    Proven {
+        child: usize,
+        is_newest: bool,
     },
     /// Anti-entropy brings the declared set of another node.
     Compared([Starts; CHILDREN]),
@@ -145,9 +177,17 @@ pub(crate) enum Effect {
     Serves {
         child: usize,
     },
-    /// The instance serves again after a failure or an aborted handover.
+    /// The instance serves after a failure, or after its `begin_serving`.
     ServesAgain {
         child: usize,
+    },
+    /// An instance is about to serve in the absence of these nodes.
+    Overtakes {
+        absent: Nodes,
+    },
+    Aborts {
+        child: usize,
+        heir: Partner,
     },
     HandsOver {
         child: usize,
@@ -199,7 +239,8 @@ impl Node {
     /// Whether this node's instance may handle messages.
     pub(crate) fn may_serve(&self, child: usize) -> bool {
         let phase = self.own().claims[child].map(|claim| claim.phase);
-        matches!(phase, Some(Phase::Serving | Phase::Ending { serves: true })) && self.instances[child].heir.is_none()
+        let is_frozen = self.instances[child].heir.is_some() || self.is_beginning(child);
+        matches!(phase, Some(Phase::Serving | Phase::Ending { serves: true })) && !is_frozen
     }
 
     pub(crate) fn step(&mut self, hub: &Hub, now: u8, event: Event) -> Vec<Effect> {
@@ -227,7 +268,7 @@ impl Node {
         loop {
             let before = (self.own().claims[child], self.instances[child]);
             self.act_as_home(hub, child, effects);
-            self.supervise(hub, child, effects);
+            self.supervise(hub, child);
             if before == (self.own().claims[child], self.instances[child]) {
                 return;
             }
@@ -250,6 +291,7 @@ impl Node {
             Event::Alone => self.joining = false,
             Event::Failed { child } => self.fail(hub, child),
             Event::Restarted { child } => self.restart(child, effects),
+            Event::Ended { child } if self.instances[child].keeps_state => self.keep_state(child),
             Event::Ended { child } => self.unclaim(child),
             Event::Steer(steer) => self.own_mut().steer(steer),
             Event::Obey { child } => {
@@ -257,8 +299,18 @@ impl Node {
                     self.carry_out(hub, &grant, effects);
                 }
             }
-            Event::Offered { child, heir, source } => self.take_state(hub, child, heir, source),
-            Event::Committed { child } => self.committed(child, effects),
+            Event::Offered { child, heir, source, state } => self.take_state(hub, child, heir, source, state),
+            Event::Aborted { child, heir, token } => self.abort_standby(hub, child, heir, token),
+            Event::Committed { child } => self.committed(hub, child),
+            Event::Begun { child, has_succeeded: true } => self.has_begun(hub, child, effects),
+            Event::Begun { child, has_succeeded: false } => self.cannot_begin(hub, child),
+            Event::Retry => self.own_mut().refuses = false,
+            Event::NotNeeded { child } => self.end(hub, child),
+            Event::Proven { child, is_newest: true } => {
+                self.instances[child].is_unproven = false;
+                self.instances[child].heir = None;
+            }
+            Event::Proven { child, is_newest: false } => self.unclaim(child),
             Event::Compared(declared) => self.merge(hub, &declared),
             Event::Start { child, start } => self.write(hub, child, Starts::start(start), effects),
             Event::Stop { child } => self.write(hub, child, self.declared[child].stop(), effects),

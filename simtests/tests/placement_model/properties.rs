@@ -13,6 +13,8 @@ pub(crate) const ALWAYS_THERE: &str = "a child that moves hot serves, or keeps i
 pub(crate) const DRAINED: &str = "a node that has been drained is given nothing";
 pub(crate) const STOPPED: &str = "a node starts nothing that it knows to be stopped";
 pub(crate) const LEASED: &str = "with leases one instance serves, whatever anybody sees";
+pub(crate) const INTACT: &str = "no failure of a callback loses a state";
+pub(crate) const FRESH: &str = "no instance serves with a stale state";
 
 pub(crate) fn all() -> Vec<Property<Scenario>> {
     vec![
@@ -28,6 +30,8 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
             let keeps = |node: &Node| node.own().claims[0].is_some_and(|claim| claim.phase == Phase::Serving);
             !is_calm || cluster.nodes.iter().any(keeps)
         }),
+        Property::always(INTACT, |_, cluster: &Cluster| !cluster.truth.lost_state),
+        Property::always(FRESH, |_, cluster: &Cluster| !cluster.truth.used_stale_state),
         Property::always(DRAINED, |_, cluster: &Cluster| !cluster.truth.refilled),
         Property::always(STOPPED, |_, cluster: &Cluster| !cluster.truth.revived),
         Property::always(LEASED, |scenario: &Scenario, cluster: &Cluster| {

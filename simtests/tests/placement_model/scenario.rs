@@ -9,7 +9,7 @@ use crate::leases::Lease;
 use crate::node::{Event, Node};
 use crate::properties;
 use crate::targets::Wanted;
-use crate::truth::Truth;
+use crate::truth::{State, Truth};
 use crate::words::{Body, CHILDREN, Claim, Message, Nodes, Phase, Report, Steer, View};
 
 /// A request of a client or an operator. Each is made once.
@@ -48,6 +48,8 @@ pub(crate) struct Scenario {
     /// Which nodes may crash, and which may be cut off.
     pub(crate) crashable: Vec<usize>,
     pub(crate) splittable: Vec<usize>,
+    /// Whether the script first runs without faults, until a standby begins to serve.
+    pub(crate) begins_at_commit: bool,
 }
 
 /// A transition of the model. Nodes are given by index. Where a variant names two nodes, the first is the one that acts
@@ -66,6 +68,12 @@ pub(crate) enum Action {
     Obey(usize, usize),
     /// A node's standby instance of a child receives the commit of a handover.
     Commit(usize, usize),
+    /// The `begin_serving` of a node's instance returns.
+    Begun(usize, usize),
+    /// A node's refusal ends.
+    Retry(usize),
+    /// A node learns whether the state that it has kept through a lock is the newest.
+    Prove(usize),
     /// A node fetches the declared set of another.
     Compare(usize, usize),
     Restart(usize, usize),
@@ -74,6 +82,7 @@ pub(crate) enum Action {
     // Faults:
     Fail(usize, usize),
     End(usize, usize),
+    CannotBegin(usize, usize),
     Suspect(usize, usize),
     Lose(usize, usize),
     Crash(usize),
@@ -93,6 +102,28 @@ fn is_commit_repeated(cluster: &Cluster, standby: &Node, child: usize) -> bool {
         let heir = cluster.nodes[source.node].instances[child].heir;
         heir.is_some_and(|heir| heir.node == standby.at) && !cluster.cut[source.node][standby.at]
     })
+}
+
+/// Whether a step loses the first child's state for a reason that no rule can help.
+fn puts_state_out_of_reach(before: &Cluster, action: Action, after: &Cluster) -> bool {
+    let is_current = |node: &&Node| node.instances[0].state == State::Current;
+    let outlasts =
+        |node: &Node| node.own().claims[0].is_some_and(|it| !it.is_ending()) || node.instances[0].keeps_state;
+    if after.nodes.iter().filter(is_current).any(outlasts) {
+        return false;
+    }
+
+    // A standby's node cannot tell a sender that has just crashed from one that is about to resume.
+    let trusts_lost_sender = |node: &Node| {
+        let source = node.instances[0].source;
+        source.is_some_and(|it| node.peers[it.node] == it.boot && before.nodes[it.node].boot != it.boot)
+    };
+    match action {
+        Action::Crash(_) => true,
+        // The members cannot vouch for a node that is away.
+        Action::Prove(at) => before.nodes[at].absent().len() > 0,
+        _ => before.nodes.iter().filter(is_current).any(trusts_lost_sender),
+    }
 }
 
 impl Scenario {
@@ -121,6 +152,16 @@ impl Scenario {
                 if is_commit_repeated(cluster, node, child) {
                     actions.push(Action::Commit(at, child));
                 }
+                if node.is_beginning(child) {
+                    actions.push(Action::Begun(at, child));
+                }
+            }
+
+            if node.own().refuses {
+                actions.push(Action::Retry(at));
+            }
+            if cluster.can_prove(node) {
+                actions.push(Action::Prove(at));
             }
 
             for other in cluster.nodes.iter().filter(|other| other.at != at) {
@@ -197,6 +238,9 @@ impl Scenario {
                 if left.ends > 0 {
                     actions.push(Action::End(at, child));
                 }
+                if left.callbacks > 0 && node.is_beginning(child) {
+                    actions.push(Action::CannotBegin(at, child));
+                }
                 if left.failures > 0 && claim.phase == Phase::Serving {
                     actions.push(Action::Fail(at, child));
                 }
@@ -261,6 +305,9 @@ impl Scenario {
             Action::Restart(at, child) => cluster.step(hub, at, Event::Restarted { child }),
             Action::Obey(at, child) => cluster.step(hub, at, Event::Obey { child }),
             Action::Commit(at, child) => cluster.step(hub, at, Event::Committed { child }),
+            Action::Begun(at, child) => cluster.step(hub, at, Event::Begun { child, has_succeeded: true }),
+            Action::Retry(at) => cluster.step(hub, at, Event::Retry),
+            Action::Prove(at) => cluster.prove(hub, at),
             Action::Compare(at, other) => cluster.step(hub, at, Event::Compared(cluster.nodes[other].declared)),
             Action::Ask(which, at) => {
                 cluster.asked |= 1 << which;
@@ -279,6 +326,10 @@ impl Scenario {
             Action::End(at, child) => {
                 cluster.budget.ends -= 1;
                 cluster.step(hub, at, Event::Ended { child });
+            }
+            Action::CannotBegin(at, child) => {
+                cluster.budget.callbacks -= 1;
+                cluster.step(hub, at, Event::Begun { child, has_succeeded: false });
             }
             Action::Suspect(at, of) => {
                 cluster.budget.suspicions -= 1;
@@ -365,6 +416,9 @@ impl Scenario {
                 ..Node::default()
             };
 
+            if self.hub.judges_states && node.may_serve(0) {
+                node.instances[0].state = State::Current;
+            }
             node.complete_view(&self.hub);
             node
         };
@@ -377,6 +431,7 @@ impl Scenario {
             budget: self.budget,
             asked: 0,
             now: 1,
+            histories: Default::default(),
             truth,
         }
     }
@@ -387,7 +442,14 @@ impl Model for Scenario {
     type Action = Action;
 
     fn init_states(&self) -> Vec<Cluster> {
-        vec![self.beginning()]
+        let mut cluster = self.beginning();
+        while self.begins_at_commit && !cluster.up().any(|node| node.is_beginning(0)) {
+            let mut actions = Vec::new();
+            self.progress_actions(&cluster, &mut actions);
+            self.requests(&cluster, &mut actions);
+            self.apply(&mut cluster, actions[0]);
+        }
+        vec![cluster]
     }
 
     fn actions(&self, cluster: &Cluster, actions: &mut Vec<Action>) {
@@ -406,6 +468,9 @@ impl Model for Scenario {
     fn next_state(&self, last: &Cluster, action: Action) -> Option<Cluster> {
         let mut cluster = last.clone();
         self.apply(&mut cluster, action);
+        if self.hub.judges_states {
+            cluster.truth.may_lose_state |= puts_state_out_of_reach(last, action, &cluster);
+        }
         Some(cluster)
     }
 

@@ -24,6 +24,7 @@ pub(crate) fn calm() -> Scenario {
         copies: 1,
         hot: false,
         leases: false,
+        judges_states: false,
         rings: [[2, 0, 1], [0, 1, 2]],
         mapping: [None, Some(1), Some(0), None],
         without: None,
@@ -37,6 +38,7 @@ pub(crate) fn calm() -> Scenario {
         budget: Budget::default(),
         crashable: vec![2],
         splittable: vec![2],
+        begins_at_commit: false,
     }
 }
 
@@ -391,4 +393,46 @@ pub(crate) fn second_source() -> Scenario {
 #[test]
 fn used_standby_is_replaced_for_next_source() {
     explore("two nodes: hot move, suspicion, end", second_source());
+}
+
+/// A hot move in which so many callbacks may fail.
+pub(crate) fn failing_callbacks(callbacks: u8) -> Scenario {
+    let plain = hot_between_others();
+    let hub = Hub { judges_states: true, ..plain.hub };
+    Scenario {
+        hub,
+        budget: Budget { callbacks, ..Budget::default() },
+        begins_at_commit: true,
+        ..plain
+    }
+}
+
+/// Like `failing_callbacks`, and any node may crash.
+pub(crate) fn failing_callbacks_and_crash() -> Scenario {
+    let plain = failing_callbacks(1 + more());
+    Scenario { budget: Budget { crashes: 1, ..plain.budget }, crashable: vec![0, 1, 2], ..plain }
+}
+
+#[test]
+fn failing_callbacks_lose_no_state() {
+    explore("hot move, callback fails", failing_callbacks(1));
+    let pair = Scenario { up: vec![0, 2], runs: Some(PLAIN), ..failing_callbacks(3) };
+    explore("two nodes: hot move, three callbacks fail", pair);
+    explore("hot move, callback fails, crash", failing_callbacks_and_crash());
+}
+
+#[test]
+fn failing_callback_meets_a_reversed_move() {
+    let plain = failing_callbacks(1);
+    explore(
+        "hot move and back, callback fails",
+        Scenario { script: vec![move_to(2, 0), move_to(2, 1)], ..plain },
+    );
+}
+
+#[test]
+fn partition_during_a_callback_leaves_one_copy() {
+    let left = Budget { callbacks: 1, suspicions: 1, ..Budget::default() };
+    let scenario = Scenario { hub: hot().hub, budget: left, begins_at_commit: true, ..two_nodes() };
+    explore("two nodes: hot move, suspicion, callback fails", scenario);
 }

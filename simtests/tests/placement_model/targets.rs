@@ -59,7 +59,8 @@ impl Wanted {
         let paused = self.view.is_paused();
         let untaken = targets.is_empty() || targets != self.owners;
         let runs = |(_, claim): &&(usize, Claim)| {
-            claim.start == self.start && matches!(claim.phase, Phase::Serving | Phase::Waiting)
+            claim.start == self.start
+                && (claim.has_state() || matches!(claim.phase, Phase::Waiting | Phase::Inheriting))
         };
         let mut running: Vec<_> = claims.iter().filter(runs).collect();
         running.sort_by_key(|claim| Reverse(rank(claim)));

@@ -25,6 +25,7 @@ pub(crate) enum Seen {
     Asked(usize),
     Ended,
     Failed,
+    CannotBegin,
     Crashed,
     Suspects(usize),
 }
@@ -38,6 +39,7 @@ impl Seen {
             Action::Ask(which, at) => Some((at, Self::Asked(which))),
             Action::Ended(at, _) => Some((at, Self::Ended)),
             Action::Fail(at, _) => Some((at, Self::Failed)),
+            Action::CannotBegin(at, _) => Some((at, Self::CannotBegin)),
             Action::Crash(at) => Some((at, Self::Crashed)),
             Action::Suspect(at, of) => Some((at, Self::Suspects(of))),
             _ => None,
@@ -48,11 +50,11 @@ impl Seen {
     pub(crate) fn phase(before: Option<Phase>, after: Phase) -> Option<Self> {
         match (before, after) {
             _ if before == Some(after) => None,
-            (Some(Phase::Standby), Phase::Serving) => Some(Self::Serves),
+            (Some(Phase::Standby | Phase::Inheriting), Phase::Serving) => Some(Self::Serves),
             (_, Phase::Serving) => Some(Self::Starts),
-            (_, Phase::Standby) => Some(Self::StandsBy),
+            (_, Phase::Standby | Phase::Inheriting) => Some(Self::StandsBy),
             (_, Phase::Ending { .. }) => Some(Self::Stops),
-            (_, Phase::Waiting) => None,
+            (_, Phase::Waiting | Phase::Kept) => None,
         }
     }
 

@@ -4,6 +4,16 @@ use crate::hub::Hub;
 use crate::node::Node;
 use crate::words::{CHILDREN, NODES, Nodes};
 
+/// The state that an instance or a node has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) enum State {
+    #[default]
+    Empty,
+    Current,
+    /// Another instance has served since this state was taken.
+    Stale,
+}
+
 /// Tracks, for each instance, the nodes that have shared a view with the instance's node ever since the instance began
 /// to serve or became active. Those nodes must not run a surplus copy of the child. Parts of a cluster that do not see
 /// each other may each run their own copy.
@@ -20,6 +30,12 @@ pub(crate) struct Truth {
     /// Whether an instance began to serve although its node knew that the start which declared the child had been
     /// removed.
     pub(crate) revived: bool,
+    /// Whether an instance began to serve with a stale state.
+    pub(crate) used_stale_state: bool,
+    /// Whether an instance began to serve without a state, although no crash or lock had put that state out of reach.
+    pub(crate) lost_state: bool,
+    /// Whether a crash or a lock has done so.
+    pub(crate) may_lose_state: bool,
 }
 
 /// The nodes that have `at` in their view and are in its view, and `at` itself.
@@ -39,11 +55,10 @@ impl Truth {
         }
     }
 
-    pub(crate) fn serves(&mut self, hub: &Hub, nodes: &[Node; NODES], at: usize, child: usize) {
+    pub(crate) fn begins(&mut self, nodes: &[Node; NODES], at: usize, child: usize) {
         self.serving[at][child] = in_touch(nodes, at);
         let node = &nodes[at];
         self.revived |= node.own().claims[child].is_some_and(|claim| node.declared[child].is_removed(claim.start));
-        self.serves_again(hub, nodes, at, child);
     }
 
     /// Sets `too_many` if too many copies serve now that this instance does. Also called when a failed instance
@@ -55,6 +70,26 @@ impl Truth {
         // In a hot swap without handover, the old copy serves alongside its replacement, so allow one extra copy.
         let overlap = usize::from(hub.hot && !hub.hands_over());
         self.too_many |= others.count() >= hub.copies + overlap;
+    }
+
+    /// Judges the state with which an instance begins to serve. That instance then has the only current state.
+    pub(crate) fn uses_state(&mut self, hub: &Hub, nodes: &mut [Node; NODES], at: usize, child: usize) {
+        if !hub.judges_states {
+            return;
+        }
+
+        let is_away = |node: &Node| node.instances[child].state == State::Current && !nodes[at].view.has(node.at);
+        let state = nodes[at].instances[child].state;
+        self.used_stale_state |= state == State::Stale;
+        self.lost_state |= state == State::Empty && !self.may_lose_state && !nodes.iter().any(is_away);
+        self.may_lose_state = false;
+
+        for instance in nodes.iter_mut().map(|node| &mut node.instances[child]) {
+            if instance.state == State::Current {
+                instance.state = State::Stale;
+            }
+        }
+        nodes[at].instances[child].state = State::Current;
     }
 
     pub(crate) fn promoted(&mut self, nodes: &[Node; NODES], at: usize, child: usize) {

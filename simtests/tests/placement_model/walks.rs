@@ -6,7 +6,7 @@ use crate::cluster::Budget;
 use crate::counts;
 use crate::hub::Hub;
 use crate::scenario::{Action, Scenario};
-use crate::scenarios::{ON_N1, ON_N2, PLAIN, calm, hot, move_to, start, steer, stop};
+use crate::scenarios::{ON_N1, ON_N2, PLAIN, calm, failing_callbacks, hot, move_to, start, steer, stop};
 use crate::words::Steer;
 
 /// The violated property, and the actions that lead to the violation.
@@ -57,6 +57,7 @@ pub(crate) fn everything(scenario: Scenario) -> Scenario {
         losses: 1,
         failures: 1,
         ends: 1,
+        callbacks: 2,
         ..Budget::default()
     };
 
@@ -134,4 +135,20 @@ fn hot_leases() -> Scenario {
 #[test]
 fn with_leases_one_instance_serves_during_hot_moves() {
     holds(hot_leases());
+}
+
+/// Nodes are cut off and lose their leases while a standby begins to serve, and callbacks fail.
+pub(crate) fn callbacks_under_leases() -> Scenario {
+    let plain = failing_callbacks(3);
+    Scenario {
+        hub: Hub { leases: true, ..plain.hub },
+        budget: Budget { splits: 2, ticks: 8, ..plain.budget },
+        splittable: vec![0, 1, 2],
+        ..plain
+    }
+}
+
+#[test]
+fn a_lock_during_a_callback_loses_no_state_and_revives_none() {
+    holds(callbacks_under_leases());
 }

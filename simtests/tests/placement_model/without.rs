@@ -6,13 +6,14 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::cluster::Budget;
 use crate::hub::{Hub, Rule};
-use crate::properties::{ALWAYS_THERE, DRAINED, LEASED, ONE, REST, STOPPED};
+use crate::properties::{ALWAYS_THERE, DRAINED, FRESH, INTACT, LEASED, ONE, REST, STOPPED};
 use crate::scenario::{Action, Scenario};
 use crate::scenarios::{
-    ON_N1, back_and_forth, calm, failing_copy, hot, hot_and_back, hot_between_others, move_and_drain, move_to,
-    one_way_cut, second_source, start, stop, there_and_back, two_nodes, two_pins,
+    ON_N1, back_and_forth, calm, failing_callbacks, failing_callbacks_and_crash, failing_copy, hot, hot_and_back,
+    hot_between_others, move_and_drain, move_to, one_way_cut, second_source, start, stop, there_and_back, two_nodes,
+    two_pins,
 };
-use crate::walks::{leases, restarts_under_leases, walk};
+use crate::walks::{callbacks_under_leases, leases, restarts_under_leases, walk};
 
 fn without(rule: Rule, scenario: Scenario) -> Scenario {
     Scenario { hub: Hub { without: Some(rule), ..scenario.hub }, ..scenario }
@@ -132,4 +133,20 @@ fn early_resume_allows_two_instances() {
     let scenario = Scenario { hub, script: vec![move_to(2, 1)], budget: left, ..hot() };
     assert_eq!(steps_to(LEASED, scenario.clone()), None);
     assert_needed(LEASED, &[(Rule::LostHeirs, scenario)]);
+}
+
+#[test]
+fn omitted_rules_of_a_moves_end_lose_a_state() {
+    let cases = [
+        (Rule::ServingEndsMove, failing_callbacks(1)),
+        (Rule::WaitingStates, failing_callbacks(2)),
+        (Rule::Orphans, failing_callbacks_and_crash()),
+    ];
+    assert_needed(INTACT, &cases);
+}
+
+#[test]
+fn an_unproven_state_revives() {
+    let violated = walk(without(Rule::ProvenStates, callbacks_under_leases()), 2_000_000);
+    assert_eq!(violated.map(|(property, _)| property), Some(FRESH));
 }

@@ -117,6 +117,10 @@ pub(crate) enum Phase {
     Waiting,
     /// The instance is up but does not serve yet. It will succeed the instance on another node.
     Standby,
+    /// The instance has ended, and its node keeps the state.
+    Kept,
+    /// The instance begins to serve with a state that its node has kept.
+    Inheriting,
     /// The instance is stopping. If it was serving, it may serve until it has stopped.
     Ending { serves: bool },
 }
@@ -135,6 +139,11 @@ pub(crate) struct Claim {
 }
 
 impl Claim {
+    /// Whether the child can go on from this claim.
+    pub(crate) fn has_state(&self) -> bool {
+        matches!(self.phase, Phase::Serving | Phase::Kept)
+    }
+
     pub(crate) fn is_ending(&self) -> bool {
         matches!(self.phase, Phase::Ending { .. })
     }
@@ -152,6 +161,8 @@ pub(crate) struct Report {
     pub(crate) term: u8,
     pub(crate) claims: [Option<Claim>; CHILDREN],
     pub(crate) seat: MemberSteering,
+    /// Whether a successor has failed on the node, which has yet to try again.
+    pub(crate) refuses: bool,
     /// How often rebalancing was paused or resumed. The highest count among the members applies, and an odd count means
     /// paused.
     pub(crate) pauses: u8,
@@ -209,7 +220,7 @@ pub(crate) enum Steer {
 /// The action that a grant orders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Act {
-    /// Start an instance that serves.
+    /// Start an instance that serves, with the state that the member has kept, if any.
     Run,
     /// Like `Run`, but alongside an instance that runs on the wrong node and is ended afterwards.
     Replace,
