@@ -7,7 +7,7 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, NodeId, Pid, RequestId};
 use process_hub_core::request::GetOrStartOutcome;
-use process_hub_core::spec::{ChildSpec, Restart, Role};
+use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::ledger::{attempt_versions, version};
@@ -26,8 +26,6 @@ pub(crate) struct History {
     just_left: Option<HostId>,
     /// The last instance of each child whose spec a host's handlers were asked to alter.
     altered: BTreeMap<(HostId, ChildId), Pid>,
-    /// The last failed handover that a host has reported, and the time of the report.
-    just_lost: Option<(HostId, ChildId, u64)>,
     violations: Vec<(HostId, process_hub_checks::Violation)>,
 }
 
@@ -62,7 +60,6 @@ impl History {
             receivers: BTreeSet::new(),
             just_left: None,
             altered: BTreeMap::new(),
-            just_lost: None,
             violations: Vec::new(),
         }
     }
@@ -107,15 +104,15 @@ impl History {
                     self.on_start_ended(host, &child.id, truth);
                 }
             }
-            Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
-                self.just_lost = Some((host, id.clone(), truth.now));
-            }
             Seen::Effect { host, effect: Effect::Start { pid, .. } } => {
                 self.on_child_event(host, pid.sequence, seen, truth)
             }
             Seen::Effect {
                 host,
-                effect: &(Effect::Serve { sequence, .. } | Effect::SetRole { sequence, .. }),
+                effect:
+                    &(Effect::BeginServing { sequence, .. }
+                    | Effect::Serve { sequence, .. }
+                    | Effect::SetRole { sequence, .. }),
             }
             | Seen::Input { host, input: &Input::Child { sequence, .. } }
             | Seen::Serving { host, sequence }
@@ -241,8 +238,6 @@ impl History {
         let Some(this) = truth.instance(host, sequence) else { return };
         let instance = &this.pid;
         let token = &this.token;
-        // A successor that never served is its child's last instance if the state is lost with that successor.
-        let is_last = this.restart == Restart::Temporary && self.just_lost == Some((host, this.id.clone(), truth.now));
         let mut record = |event| self.record(host, &this.id, event);
         let serves = Event::Serves { instance, role: this.role, token };
         if let Seen::Input { input: Input::Child { event, .. }, .. } = *seen {
@@ -257,7 +252,8 @@ impl History {
                         record(Event::Began { instance, start: this.version });
                         !standby
                     }
-                    Effect::Serve { .. } => this.up_at.is_none(),
+                    Effect::BeginServing { .. } => this.up_at.is_none(),
+                    Effect::Serve { .. } => this.up_at.is_none() && !this.was_asked_to_begin,
                     _ => true,
                 };
 
@@ -284,9 +280,7 @@ impl History {
             }
             Seen::Input { input: Input::Child { event, .. }, .. } => {
                 let (ChildEvent::Ending { reason } | ChildEvent::Exited { reason }) = event else { return };
-                if !matches!(reason, ExitReason::Shutdown | ExitReason::Killed)
-                    && (is_last || this.ends_its_child(reason))
-                {
+                if !matches!(reason, ExitReason::Shutdown | ExitReason::Killed) && this.ends_its_child(reason) {
                     record(Event::Finished { node: &instance.node });
                 }
             }

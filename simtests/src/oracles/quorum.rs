@@ -52,9 +52,16 @@ impl Oracle for TokenOrder {
             {
                 (host, id, token, "promoted")
             }
-            // Check only the first `Serve`: a copy that resumes after a failed move may keep its token.
-            Seen::Effect { host, effect: Effect::Serve { id, sequence, token, .. } }
+            // Check only the first order: a copy that resumes after a failed move may keep its token.
+            Seen::Effect { host, effect: Effect::BeginServing { id, sequence, token, .. } }
                 if truth.instance(host, *sequence).is_some_and(|instance| instance.up_at.is_none()) =>
+            {
+                (host, id, token, "asked to begin serving")
+            }
+            Seen::Effect { host, effect: Effect::Serve { id, sequence, token, .. } }
+                if truth
+                    .instance(host, *sequence)
+                    .is_some_and(|it| it.up_at.is_none() && !it.was_asked_to_begin) =>
             {
                 (host, id, token, "told to serve")
             }

@@ -38,6 +38,10 @@ pub(crate) struct Instance {
     pub(crate) standby: bool,
     /// When its node ordered the start.
     pub(crate) ordered_at: u64,
+    /// Whether its node has asked it to begin serving. Its first token is final from then on.
+    pub(crate) was_asked_to_begin: bool,
+    /// Whether its node has let it serve as a successor. The instance may have ended just before.
+    pub(crate) was_let_serve: bool,
     /// When it first served.
     pub(crate) up_at: Option<u64>,
     /// Whether its node has learned that it is up.
@@ -69,8 +73,8 @@ impl Instance {
     /// Whether an exit for `reason` ends the child for good under its restart rule.
     pub(crate) fn ends_its_child(&self, reason: &ExitReason) -> bool {
         match self.restart {
-            // An instance that never served does not end the child: another copy serves, or its state is kept.
-            _ if self.up_at.is_none() => false,
+            // An instance whose move is not over does not end the child: another copy serves, or its state is kept.
+            _ if self.up_at.is_none() && !self.was_let_serve => false,
             Restart::Permanent => false,
             Restart::Transient => *reason == ExitReason::Normal,
             Restart::Temporary => true,
@@ -367,6 +371,8 @@ impl Truth {
                     restart: spec.restart,
                     ordered_at: self.now,
                     standby: *standby,
+                    was_asked_to_begin: false,
+                    was_let_serve: false,
                     up_at: None,
                     known_up: false,
                     frozen: false,
@@ -394,9 +400,16 @@ impl Truth {
                     self.instances.entry(*key).and_modify(|instance| instance.was_locked = true);
                 }
             }
+            Effect::BeginServing { sequence, token, .. } => {
+                if let Some(instance) = self.instance_mut(host, *sequence) {
+                    instance.token = token.clone();
+                    instance.was_asked_to_begin = true;
+                }
+            }
             Effect::Serve { sequence, token, .. } => {
                 if let Some(instance) = self.instance_mut(host, *sequence) {
                     instance.token = token.clone();
+                    instance.was_let_serve = true;
                 }
             }
             Effect::SetRole { sequence, role, token, .. } => {

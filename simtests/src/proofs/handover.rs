@@ -73,7 +73,7 @@ impl Checks {
                 at.check("COMMIT", is_taken && !instance.serves(), || format!("it commits {id}; taken: {is_taken}"));
                 copy.committed_standby = Some((target.clone(), *to, instance.token.clone()));
             }
-            Event::Effect(Effect::Serve { sequence, token, .. }) => {
+            Event::Effect(Effect::BeginServing { sequence, token, .. } | Effect::Serve { sequence, token, .. }) => {
                 if let Some(committed) = copies.get_mut(sequence).and_then(|copy| copy.committed_standby.take()) {
                     check_resume(at, &committed, token);
                 }

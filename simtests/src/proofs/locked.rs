@@ -115,7 +115,7 @@ impl Checks {
                 }
                 own.reports.clear();
             }
-            Event::Effect(Effect::Serve { sequence, .. }) => {
+            Event::Effect(Effect::BeginServing { sequence, .. } | Effect::Serve { sequence, .. }) => {
                 own.committed_standbys.remove(sequence);
                 if own.unserved_standbys.contains(sequence) {
                     at.check("REPORT", false, || format!("standby {sequence} serves after it was reported"));

@@ -118,7 +118,10 @@ impl Checks {
                 at.check("LEASE", at.truth.now <= own.lease_until, || format!("it starts {pid} without a lease"));
             }
             Event::Effect(
-                Effect::Serve { id, .. } | Effect::SetRole { id, role: Role::Active, .. } | Effect::Deliver { id, .. },
+                Effect::BeginServing { id, .. }
+                | Effect::Serve { id, .. }
+                | Effect::SetRole { id, role: Role::Active, .. }
+                | Effect::Deliver { id, .. },
             ) if node.is_guarded() && !node.has_switched => {
                 at.check("LEASE", at.truth.now <= own.lease_until, || format!("it lets {id} work without a lease"));
             }
