@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::Effect;
+use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::id::ChildId;
 use process_hub_core::{Phase, StopReason};
 
@@ -55,7 +55,8 @@ impl Oracle for LastCopyStays {
     }
 }
 
-/// FROZEN: a copy that was frozen (paused) for a move is ended only if another copy has begun to serve since.
+/// FROZEN: a copy that was frozen (paused) for a move is ended only if another copy has begun to serve since, or if
+/// the copy has failed to resume.
 #[derive(Debug, Default)]
 pub(super) struct FrozenNeedsSuccessor {
     frozen: BTreeMap<Key, u64>,
@@ -69,13 +70,18 @@ impl Oracle for FrozenNeedsSuccessor {
     }
 
     fn wants(&self) -> u32 {
-        kind::CHILD_EFFECT | kind::MOVE | kind::SERVING
+        kind::CHILD_EFFECT | kind::CHILD_EVENT | kind::MOVE | kind::SERVING
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Frozen { host, sequence } => drop(self.frozen.insert(key_of(truth, host, sequence), truth.now)),
             Seen::Serving { host, sequence } => drop(self.frozen.remove(&key_of(truth, host, sequence))),
+            // A copy that cannot resume ends, and its node keeps the snapshot.
+            Seen::Input {
+                host,
+                input: Input::Child { sequence, event: ChildEvent::ServingBegun { result: Err(_) }, .. },
+            } => drop(self.frozen.remove(&key_of(truth, host, *sequence))),
             Seen::Effect { effect: Effect::Serve { id, .. }, .. } => {
                 self.serve_ordered_at.insert(id.clone(), truth.now);
             }
