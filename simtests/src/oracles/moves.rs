@@ -44,8 +44,8 @@ impl DeterministicOwners {
                     self.are_all_exempt = true;
                     self.has_pins = true;
                 }
-                // The hub places any child around a node that refuses its kind.
-                Request::OpenHub(_, options) if options.reports_trials => {
+                // The hub places any child around a node that lacks its kind.
+                Request::OpenHub(_, options) if options.kinds.is_some() => {
                     self.are_all_exempt = true;
                     self.has_pins = true;
                 }
