@@ -14,7 +14,9 @@ use process_hub_core::config::{
 };
 use process_hub_core::driver::testing::Draw;
 use process_hub_core::id::HubId;
-use process_hub_simtests::decisions::{Act, ClockSetup, Decision, Decisions, Declared, Operation, Restarts, Setup};
+use process_hub_simtests::decisions::{
+    Act, ClockSetup, Decision, Decisions, Declared, Drivers, Operation, Restarts, Setup,
+};
 use process_hub_simtests::{Report, replay};
 use serde_json::json;
 
@@ -147,6 +149,7 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
         steered: seed % 10 == 9,
         relays: false,
         two_releases: seed % 4 == 1,
+        drivers: if seed % 3 == 2 { Drivers::Mixed } else { Drivers::Confirming },
         neighbour: seed % 7 == 6,
         seeds: usize::from(seed % 17 == 16),
         window: (seed % 11 == 10).then_some(4 << 10),

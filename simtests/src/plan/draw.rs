@@ -16,6 +16,7 @@ use crate::oracles::bounds::{Bounds, bounds};
 use crate::world::World;
 use crate::world::child::ChildFaults;
 use crate::world::contract::{Contract, Faults};
+use crate::world::release::Drivers;
 
 /// Under these strategies even planned acts may lock a hub or lose a call.
 const LOSSY_STRATEGIES: [&str; 4] = ["dynamic-quorum", "own-rule", "autonomous", "own-migration"];
@@ -75,6 +76,7 @@ impl Plan {
             two_releases: point.has(TwoReleases),
             mailbox: point.size(Mailbox),
             mail: super::mail::draw_setup(&point, &mut random),
+            drivers: draw_drivers(&point),
             neighbour: point.has(SecondHub),
             window: point.size(SmallWindow),
             // As with the real limits, one slice of a listing must fit into the window.
@@ -133,6 +135,7 @@ impl Plan {
             start_fails: rate(StartFails),
             start_slow: rate(StartSlow),
             start_hangs: rate(StartHangs),
+            serving_fails: rate(ServingFails),
             ends_in_error: rate(Fails),
             crash_looping: rate(KeepsFailing),
             ends_normally: rate(Finishes),
@@ -179,6 +182,8 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
     // A drill needs one release and one hub, and restarts any node.
     let hinders_drills = [SecondHub, TwoReleases, SeedNodes, Reconfigure, Relays, Permanent];
     point.require(!hinders_drills.into_iter().any(|it| point.has(it)), &[Drilled, CallbackOutage]);
+    point.require(!point.has(MixedDrivers), &[PlainDrivers]);
+    point.require(bounds.hands_over && !point.has(PlainDrivers), &[ServingFails]);
 
     let spare = if point.faults() <= Faults::Crashes {
         nodes.saturating_sub(3)
@@ -193,6 +198,16 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
         if (point.has(cause) || is_idle && fault == Crash) && !point.has(Calm) {
             point.set(fault, point.get(fault).max(6));
         }
+    }
+}
+
+fn draw_drivers(point: &Point) -> Drivers {
+    if point.has(MixedDrivers) {
+        Drivers::Mixed
+    } else if point.has(PlainDrivers) {
+        Drivers::Plain
+    } else {
+        Drivers::Confirming
     }
 }
 

@@ -87,14 +87,17 @@ impl Drill {
 
 /// Draws the drill that a run ends with, if any.
 pub(super) fn draw(point: &Point, hub: &HubConfig, bounds: &Bounds, random: &mut Random) -> Option<Drill> {
-    let fitting = DRILLS
-        .into_iter()
-        .filter(|(drill, ..)| drill.fits(hub, bounds, point.has(Feature::Disks)));
+    // Only a driver that confirms serving keeps a state through a failed callback.
+    let all_confirm = !point.has(Feature::PlainDrivers) && !point.has(Feature::MixedDrivers);
+    let fits = |drill: Drill| {
+        drill.fits(hub, bounds, point.has(Feature::Disks)) && (all_confirm || drill != Drill::CallbackOutage)
+    };
+    let fitting = DRILLS.into_iter().filter(|(drill, ..)| fits(*drill));
     // KEPT judges only an outage of such a cluster.
     let kept = (bounds.quorum > 0 && bounds.all_hand_over).then_some((Drill::Outage, 50));
     let drill = random.weighted(fitting.map(|(drill, _, weight)| (drill, weight)).chain(kept));
 
-    let has_outage = point.has(Feature::CallbackOutage) && Drill::CallbackOutage.fits(hub, bounds, false);
+    let has_outage = point.has(Feature::CallbackOutage) && fits(Drill::CallbackOutage);
     drill
         .filter(|_| point.has(Feature::Drilled))
         .or(has_outage.then_some(Drill::CallbackOutage))

@@ -108,7 +108,7 @@ space! {
         LongRest        3%     1 to 1     Planned    "The converged cluster must stay idle for a long time."
         CalmSpan      100%     1 to 1     Planned    "A busy child moves once the cluster has converged."
         Drilled        70%     1 to 1     Remembered "The run ends with a drill."
-        CallbackOutage 40%     1 to 1     Planned    "A run without another drill ends with an outage of callbacks."
+        CallbackOutage 45%     1 to 1     Planned    "A run without another drill ends with an outage of callbacks."
     }
     Condition {
         Disks          50%   128 to 4000  Planned    "Nodes have disks. The mean time between two saves."
@@ -136,6 +136,8 @@ space! {
         Bursts         50%     1 to 1     Planned    "Casts fill a mailbox just before its child moves."
         ReportsRoom    85%     1 to 1     Planned    "Drivers report the room in their mailboxes."
         ReportsWork    80%     1 to 1     Planned    "Such drivers also report slow snapshots, and the work that a leave cuts off."
+        PlainDrivers    8%     1 to 1     Planned    "No driver confirms serving."
+        MixedDrivers   12%     1 to 1     Planned    "Some drivers confirm serving, some report trials, and some do neither."
         Traces         20%     1 to 1     Planned    "Messages carry traces."
         Parts          20%     1 to 1     Planned    "Large messages arrive in parts."
         Belongings     70%     1 to 1     Planned    "States travel with belongings."
@@ -191,9 +193,10 @@ space! {
         Defer          25%     1 to 4     Remembered "Children defer their moves, and their node is drained."
     }
     Mishap {
-        StartSlow      70%    16 to 900   Planned    "A start is slow. In this section, the value is a rate."
+        StartSlow      70%    16 to 900   Planned    "A start or a `begin_serving` is slow. In this section, the value is a rate."
         StartFails     50%     8 to 400   Remembered "A start fails."
-        StartHangs     30%     4 to 100   Remembered "A start takes seconds."
+        StartHangs     30%     4 to 100   Remembered "A start or a `begin_serving` takes seconds."
+        ServingFails   70%    16 to 600   Remembered "The `begin_serving` of a successor or of a resumed instance fails."
         Fails          60%     8 to 600   Remembered "An instance fails."
         KeepsFailing   30%    30 to 600   Remembered "A child fails after nearly every start."
         Finishes       40%     4 to 200   Remembered "An instance ends normally."

@@ -37,14 +37,14 @@ const COMMON_COUNTERS: &str = "\
     setting_meets_cut settings_adopted settings_switched state_given state_merged state_taken trial_lost_leader \
     trace_delivered move_handler_hangs outage_meets_join outage_meets_leave outage_meets_drain outage_meets_roll \
     outage_meets_lock bad_release outage_strikes_start outage_strikes_accept outage_strikes_begin_serving \
-    state_kept_in_outage node_lacks_proof";
+    state_kept_in_outage node_lacks_proof serving_fails serving_slow";
 const RARE_COUNTERS: &str = "\
     leave_while_comparing leave_while_looking_up relayed_call_after_return child_defers_move state_write_stalled \
     backup_restored backup_with_state request_forget alter_handler_hangs call_fails child_altered_badly \
     child_hangs_on_start clock_ahead disk_failed mailbox_full reconfigured restored_by_and_by save_cut_short \
     save_failed save_not_put_in_place state_big state_hangs state_refused state_slow state_stale stayed_for_quorum \
     monitor_idle take_hangs take_slow take_refused trial_refused_newcomer trial_setting trial_shards \
-    release_lacks_kinds release_has_other_type release_writes_new_type release_has_other_arguments release_fails";
+    release_lacks_kinds release_has_other_type release_writes_new_type release_has_other_arguments release_fails serving_hangs";
 
 /// The checks that judge few runs, beside the rare steps of the proofs.
 const RARE_CHECKS: &str = "CUT KEPT";

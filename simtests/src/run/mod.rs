@@ -548,6 +548,10 @@ impl Run {
                 && (!hub.steering().paused || self.world.has_lasting_steering)
         };
 
+        if survivors.iter().any(|host| self.refuses_children(*host)) {
+            return false;
+        }
+
         // If a link is cut for good, also compare the registries entry by entry. Relayed messages may be late, so a
         // node may not know of a running copy yet although all nodes agree on the owners.
         let is_parted = self.world.counts.contains_key(PERMANENT_CUT_COUNTER);
@@ -574,6 +578,11 @@ impl Run {
             .filter(|instance| instance.serves() && instance.stop_reason.is_none())
             .count();
         hubs.iter().all(same) && first.view().len() == survivors.len() && live == wanted_copies(first)
+    }
+
+    /// Whether a node has yet to try a child again whose move has failed there.
+    fn refuses_children(&self, host: HostId) -> bool {
+        self.world.hub(host).is_some_and(|hub| hub.refused_states().next().is_some())
     }
 
     /// Waits for the hubs to settle, at most until the time `bound` or slightly later. Then passes each hub's state to

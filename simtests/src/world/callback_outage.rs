@@ -4,9 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use bytes::Bytes;
 use process_hub_core::config::HubOptions;
-use process_hub_core::driver::{Belongings, ChildEvent, Trial};
 use process_hub_core::id::ChildId;
 use process_hub_core::{ExitReason, LeaveAccount};
 
@@ -15,6 +13,7 @@ use super::context::context;
 use super::contract::Faults;
 use super::event::{ChildStep, ProcessId};
 use crate::base::HostId;
+use crate::base::names::{counter_kind, other_kind};
 
 /// A callback that an instance must pass before it serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,8 +65,20 @@ pub(crate) struct CallbackOutage {
 }
 
 impl CallbackOutage {
+    fn failure(&self) -> Failure {
+        match self.cause {
+            Cause::Callbacks(_, failure) => failure,
+            _ => Failure::Error,
+        }
+    }
+
     pub(crate) fn hangs(&self) -> bool {
-        matches!(self.cause, Cause::Callbacks(_, Failure::Hang { .. }))
+        matches!(self.failure(), Failure::Hang { .. })
+    }
+
+    /// Whether the nodes know beforehand that they cannot start the children.
+    pub(crate) fn rejects_specs(&self) -> bool {
+        matches!(self.cause, Cause::LacksKinds | Cause::UnreadableArguments)
     }
 
     /// Whether this callback is among those that fail.
@@ -98,14 +109,12 @@ pub(crate) struct Callbacks {
     last_served_on: BTreeMap<ChildId, ProcessId>,
     /// For each process, how often each child has failed there that had last served elsewhere.
     failed_moves: BTreeMap<ProcessId, BTreeMap<ChildId, u64>>,
-    /// The instances whose callbacks hang, by process and sequence number.
-    hanging: BTreeMap<(ProcessId, u64), Callback>,
+    /// The step with which each hanging callback returns, by its instance's process and sequence number.
+    hanging: BTreeMap<(ProcessId, u64), ChildStep>,
     /// The children whose arguments a process has reported as unreadable.
     reported_unreadable: BTreeSet<(ProcessId, ChildId)>,
     /// The account of each host's last leave.
     pub(crate) accounts: BTreeMap<HostId, LeaveAccount>,
-    pub(crate) reports_trials: bool,
-    snapshots: BTreeMap<(ProcessId, u64), (Bytes, Belongings)>,
 }
 
 impl World {
@@ -167,8 +176,8 @@ impl World {
         let truth = &self.observer.truth;
         truth.live(child).iter().any(|key| {
             let (host, incarnation, sequence) = *key;
-            let callback = self.callbacks.hanging.get(&((host, incarnation), sequence));
-            callback == Some(&Callback::BeginServing) && !truth.instances[key].is_being_ended()
+            let step = self.callbacks.hanging.get(&((host, incarnation), sequence));
+            step == Some(&ChildStep::ServingBegun) && !truth.instances[key].is_being_ended()
         })
     }
 
@@ -178,14 +187,16 @@ impl World {
     }
 
     pub(super) fn install_deployed_release(&mut self, host: HostId, options: &mut HubOptions) {
-        options.reports_trials = self.callbacks.reports_trials;
         let Some(outage) = self.callbacks.outage.as_ref().filter(|_| self.callbacks.deploys_new_release) else {
             return;
         };
 
-        if outage.cause == Cause::LacksKinds {
-            options.kinds = Some(BTreeSet::new());
-        }
+        // A node tells unreadable arguments from an unknown kind only if its driver names the kinds.
+        options.kinds = match outage.cause {
+            Cause::LacksKinds => Some(BTreeSet::new()),
+            Cause::UnreadableArguments => Some([counter_kind(), other_kind()].into()),
+            _ => None,
+        };
         self.callbacks.new_processes.insert(self.process_id(host));
     }
 
@@ -204,41 +215,35 @@ impl World {
     /// Lets the outage strike a callback that is about to return. Returns false if the callback succeeds.
     pub(super) fn strike_callback(&mut self, host: HostId, sequence: u64, step: ChildStep) -> bool {
         let Some(outage) = &self.callbacks.outage else { return false };
-        let Some(callback) = self.hosts[host].children.returning_callback(sequence, step) else { return false };
-        let Some(child) = self.observer.truth.instance(host, sequence).map(|it| it.id.clone()) else { return false };
-
         let until = outage.until;
-        let is_decoding = matches!(outage.cause, Cause::OtherType | Cause::WritesNewType);
-        let mut failure = match outage.cause {
-            Cause::Callbacks(_, failure) => failure,
-            _ => Failure::Error,
-        };
-        let is_struck = self.ongoing_outage().is_some_and(|it| it.affects(callback)) && self.is_struck(host, &child);
-
+        let failure = outage.failure();
         let instance = (self.process_id(host), sequence);
-        if self.callbacks.hanging.remove(&instance).is_some() {
-            self.hosts[host].children.end_hang(sequence);
-            if failure == (Failure::Hang { succeeds: true }) {
-                return false;
+
+        if self.callbacks.hanging.get(&instance) == Some(&step) {
+            self.callbacks.hanging.remove(&instance);
+            if step != ChildStep::ServingBegun {
+                self.hosts[host].children.end_callback(context!(self), sequence);
             }
-            failure = Failure::Error;
-        } else if !is_struck {
-            return false;
-        } else if self
+
+            let fails = failure == Failure::Hang { succeeds: false };
+            return fails && self.fail_callback(host, sequence, step, Failure::Error);
+        }
+
+        let returning = self.hosts[host].children.returning_callbacks(sequence, step);
+        let is_affected = |callback: &&Callback| self.ongoing_outage().is_some_and(|it| it.affects(**callback));
+        let Some(&callback) = returning.iter().find(is_affected) else { return false };
+        let child = self.observer.truth.instance(host, sequence).map(|it| it.id.clone());
+        let Some(child) = child.filter(|child| self.is_struck(host, child)) else { return false };
+
+        if self
             .callbacks
             .last_served_on
             .get(&child)
             .is_some_and(|last| *last != instance.0)
         {
-            *self
-                .callbacks
-                .failed_moves
-                .entry(instance.0)
-                .or_default()
-                .entry(child)
-                .or_default() += 1;
+            let failed_moves = self.callbacks.failed_moves.entry(instance.0).or_default();
+            *failed_moves.entry(child).or_default() += 1;
         }
-
         self.count(match callback {
             Callback::Start => "outage_strikes_start",
             Callback::AcceptHandover => "outage_strikes_accept",
@@ -246,57 +251,24 @@ impl World {
         });
 
         if let Failure::Hang { .. } = failure {
-            self.callbacks.hanging.insert(instance, callback);
+            self.callbacks.hanging.insert(instance, step);
             self.hosts[host].children.hang(context!(self), sequence, step, until);
             return true;
         }
+        self.fail_callback(host, sequence, step, failure)
+    }
 
-        // As the typed driver does.
-        if is_decoding {
-            let trial = Trial::Undecodable { reason: "a field is missing".into() };
-            self.send_child_event(host, sequence, ChildEvent::StateTried { trial });
-        }
-        if callback == Callback::BeginServing
-            && let Some((state, belongings)) = self.callbacks.snapshots.remove(&instance)
-        {
-            let trial =
-                Trial::CannotServe { reason: "told to fail".into(), state, belongings: Some(belongings.into()) };
-            self.send_child_event(host, sequence, ChildEvent::StateTried { trial });
-        }
-
+    /// Returns false if the step is outdated.
+    fn fail_callback(&mut self, host: HostId, sequence: u64, step: ChildStep, failure: Failure) -> bool {
         let children = &mut self.hosts[host].children;
-        let outcome = match (callback, failure) {
-            (Callback::Start, _) => children.fail_start(sequence),
-            (Callback::AcceptHandover, Failure::Error) => children.refuse_state(sequence),
-            _ => children.exit(sequence, ExitReason::Error("told to fail".into())),
+        let outcome = match (step, failure) {
+            _ if children.returning_callbacks(sequence, step).is_empty() => None,
+            (ChildStep::Up, _) => children.fail_start(sequence),
+            (_, Failure::Panic) => children.exit(sequence, ExitReason::Error("told to fail".into())),
+            (ChildStep::StateAdopted, _) => children.refuse_state(sequence),
+            _ => children.return_from_beginning(context!(self), sequence, false),
         };
-        if let Some(outcome) = outcome {
-            self.pass_on(host, sequence, outcome);
-        }
-        true
-    }
 
-    /// Keeps the snapshot of a successor, as the typed driver does.
-    pub(super) fn keep_snapshot(&mut self, host: HostId, sequence: u64, state: &Bytes, belongings: &Belongings) {
-        if self.callbacks.reports_trials {
-            let instance = (self.process_id(host), sequence);
-            self.callbacks.snapshots.insert(instance, (state.clone(), belongings.clone()));
-        }
-    }
-
-    pub(super) fn report_trial(&mut self, host: HostId, sequence: u64, trial: Trial) {
-        let instance = (self.process_id(host), sequence);
-        if self.callbacks.snapshots.contains_key(&instance) {
-            if trial == Trial::Passed {
-                self.callbacks.snapshots.remove(&instance);
-            }
-            self.send_child_event(host, sequence, ChildEvent::StateTried { trial });
-        }
-    }
-
-    pub(super) fn will_fail_to_serve(&self, host: HostId, sequence: u64) -> bool {
-        let child = self.observer.truth.instance(host, sequence);
-        self.ongoing_outage().is_some_and(|it| it.affects(Callback::BeginServing))
-            && child.is_some_and(|it| self.is_struck(host, &it.id))
+        outcome.map(|outcome| self.pass_on(host, sequence, outcome)).is_some()
     }
 }

@@ -48,6 +48,7 @@ impl World {
             Effect::GiveState { sequence, state, why, .. } => {
                 children.offer_state(context!(self), sequence, state, &why)
             }
+            Effect::BeginServing { sequence, .. } => children.begin_serving(context!(self), sequence),
             Effect::Serve { sequence, .. } => self.serve_child(host, sequence),
             Effect::Reply { id, reply } => self.replied(host, id, reply),
             Effect::Hook { event, .. } => {
@@ -214,7 +215,7 @@ impl World {
             } => {
                 matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit)
             }
-            other => matches!(other, Effect::Serve { .. }),
+            other => matches!(other, Effect::BeginServing { .. } | Effect::Serve { .. }),
         };
 
         // Offer only a third of these effects as targets for a fault. A waiting fault takes the first one offered, so
@@ -228,7 +229,8 @@ impl World {
             Effect::Dial { .. } => Moment::Handshake,
             Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } => Moment::Lock,
             Effect::GiveState { why: StateUse::Merge { .. }, .. } => Moment::Merge,
-            Effect::TakeState { .. } | Effect::GiveState { .. } | Effect::Serve { .. } => Moment::Move,
+            Effect::TakeState { .. } | Effect::GiveState { .. } => Moment::Move,
+            Effect::BeginServing { .. } | Effect::Serve { .. } => Moment::Move,
             Effect::Stop { .. } => Moment::Stop,
             Effect::Reply { reply: Reply::Start(Ok(_)) | Reply::Stop(Ok(_)), .. } => Moment::Answer,
             Effect::Send { message: Packet(Message::Hub { body, .. }), .. } => match body {

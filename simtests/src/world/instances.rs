@@ -12,6 +12,7 @@ use super::context::context;
 use super::event::ChildStep;
 use super::host::Arrival;
 use super::quirks::{Occasion, QuirkKind};
+use super::release::Interface;
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
@@ -25,19 +26,25 @@ impl World {
     }
 
     pub(super) fn serve_child(&mut self, host: HostId, sequence: u64) {
-        if self.will_fail_to_serve(host, sequence) {
-            return self.hosts[host].children.try_to_serve(context!(self), sequence);
-        }
-        self.finish_serving(host, sequence);
-    }
-
-    fn finish_serving(&mut self, host: HostId, sequence: u64) {
+        let is_successor = self
+            .observer
+            .truth
+            .instance(host, sequence)
+            .is_some_and(|it| it.up_at.is_none());
         if self.hosts[host].children.serve(sequence) {
             self.note_serving(host, sequence);
             self.notify_oracles(&Seen::Serving { host, sequence });
-            self.report_trial(host, sequence, Trial::Passed);
+            if is_successor {
+                self.report_trial(host, sequence, Trial::Passed);
+            }
         }
         self.begin_next_message(host, sequence);
+    }
+
+    fn report_trial(&mut self, host: HostId, sequence: u64, trial: Trial) {
+        if self.interface_of(host) == Interface::ReportsTrials {
+            self.send_child_event(host, sequence, ChildEvent::StateTried { trial });
+        }
     }
 
     pub(super) fn begin_next_message(&mut self, host: HostId, sequence: u64) {
@@ -125,10 +132,11 @@ impl World {
                 let state = if refuses { Err("told to refuse".into()) } else { Ok(state) };
                 self.send_child_event(host, sequence, ChildEvent::State { attempt, state, queued });
             }
-            Outcome::ServingBegun => self.finish_serving(host, sequence),
             Outcome::Adopted { state, ref operations, merge } => {
                 self.notify_oracles(&Seen::StateAdopted { host, sequence, state, operations, merge });
-                self.report_trial(host, sequence, Trial::Pending);
+                if !merge {
+                    self.report_trial(host, sequence, Trial::Pending);
+                }
                 self.send_child_event(host, sequence, ChildEvent::StateTaken { result: Ok(()) });
             }
         }

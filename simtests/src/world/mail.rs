@@ -115,13 +115,10 @@ impl World {
             Effect::Belongings(belongings) => self.mail.arriving = *belongings,
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::MailKept { .. }, .. }), .. }
                 if self.mail.has(MailDefect::SkipFlush) => {}
-            Effect::GiveState { ref id, sequence, ref state, ref why, .. } => {
+            Effect::GiveState { ref id, ref state, .. } => {
                 let belongings = &std::mem::take(&mut self.mail.arriving);
                 if self.mail.setup.has_belongings {
                     self.record_mail(host, id, Event::Unpacked { snapshot: stable_hash(state), belongings });
-                }
-                if *why == process_hub_core::StateUse::Handover {
-                    self.keep_snapshot(host, sequence, state, belongings);
                 }
                 return Some(effect);
             }

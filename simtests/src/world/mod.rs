@@ -48,7 +48,7 @@ mod process;
 mod pulses;
 mod quiet_phase;
 pub(crate) mod quirks;
-mod release;
+pub(crate) mod release;
 mod search;
 mod second_hub;
 mod settings;
@@ -159,6 +159,7 @@ pub(crate) struct World {
     pub(crate) clocks_jump: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
+    pub(crate) drivers: release::Drivers,
     pub(crate) mail: mail::Mail,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox_capacity: usize,
@@ -235,6 +236,7 @@ impl World {
             disk_failure_rate: 0,
             clocks_jump: false,
             two_releases: false,
+            drivers: release::Drivers::default(),
             mail: mail::Mail::default(),
             mailbox_capacity: usize::MAX,
             frame_gap: 0,

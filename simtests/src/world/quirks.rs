@@ -46,6 +46,9 @@ pub(crate) enum QuirkKind {
     Watched,
     Idles,
     MoveHandlerHangs,
+    ServingFails,
+    ServingSlow,
+    ServingHangs,
 }
 
 /// A kind of point at which a random fault can occur, such as a child's start. The occasions of each kind are numbered
@@ -77,6 +80,8 @@ pub(crate) enum Occasion {
     Watch,
     Idle,
     MoveHandler,
+    Begin,
+    Begun,
 }
 
 /// One recorded occurrence of a random fault.

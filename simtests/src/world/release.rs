@@ -6,6 +6,7 @@ use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::{Message, encode_in};
 use process_hub_core::wire::{PROTOCOL, VERSIONS};
+use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::host::Arrival;
@@ -19,7 +20,43 @@ use crate::oracles::ledger;
 /// rolling restart takes.
 const RELEASE_PERIOD: u64 = 12_000_000;
 
+/// How a run's drivers end a move.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Drivers {
+    /// No driver confirms serving.
+    #[default]
+    Plain,
+    /// All drivers confirm serving, as those of this workspace do.
+    Confirming,
+    /// Each incarnation draws whether its driver is plain, reports trials or confirms serving.
+    Mixed,
+}
+
+/// The interface that one driver uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Interface {
+    Plain,
+    ReportsTrials,
+    ConfirmsServing,
+}
+
 impl World {
+    pub(super) fn interface_of(&self, host: HostId) -> Interface {
+        match self.drivers {
+            Drivers::Plain => Interface::Plain,
+            Drivers::Confirming => Interface::ConfirmsServing,
+            Drivers::Mixed => {
+                let key = [u64::MAX - 2, host as u64, self.hosts[host].incarnation.into()];
+                match Random::keyed(self.config.seed, Purpose::Nodes, key).below(4) {
+                    0 => Interface::Plain,
+                    1 => Interface::ReportsTrials,
+                    _ => Interface::ConfirmsServing,
+                }
+            }
+        }
+    }
+
     /// Chooses the protocol version of a node that has just booted, and returns the options for its hubs. On its first
     /// boot each node gets a random version. A restarted node gets the release that is currently being deployed, which
     /// may be newer or older than its previous one.
@@ -51,6 +88,8 @@ impl World {
         options.max_protocol = protocol;
         options.reports_room = self.mail.setup.reports_room && !self.mail.has(MailDefect::PourIntoMailbox);
         options.accounting.answers_abandon = self.mail.setup.reports_work;
+        options.reports_trials = self.interface_of(host) == Interface::ReportsTrials;
+        options.confirms_serving = self.interface_of(host) == Interface::ConfirmsServing;
         self.breakages.configure(&mut options);
         self.install_deployed_release(host, &mut options);
         options

@@ -102,6 +102,7 @@ impl World {
                 Effect::Start { hub, .. }
                 | Effect::TakeState { hub, .. }
                 | Effect::GiveState { hub, .. }
+                | Effect::BeginServing { hub, .. }
                 | Effect::Serve { hub, .. }
                 | Effect::Alter { hub, .. }
                 | Effect::Stop { hub, .. }
@@ -126,6 +127,7 @@ impl World {
             }
             Effect::Abandon { hub } => return self.defer_arrival(host, Arrival::Input(Input::Abandoned { hub })),
             Effect::GiveState { sequence, .. } => (sequence, ChildEvent::StateTaken { result: Ok(()) }),
+            Effect::BeginServing { sequence, .. } => (sequence, ChildEvent::ServingBegun { result: Ok(()) }),
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
                 return self.apply_effect(host, effect, &mut Vec::new());
             }

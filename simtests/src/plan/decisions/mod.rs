@@ -16,6 +16,7 @@ pub use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 pub use crate::world::contract::{Contract, Faults};
 pub use crate::world::mail::{Burst, MailDefect, MailSetup};
 use crate::world::quirks::Quirk;
+pub use crate::world::release::Drivers;
 
 /// The version of the JSON format of [`Decisions`].
 const FORMAT: u32 = 1;

@@ -127,6 +127,9 @@ impl fmt::Display for Quirk {
             QuirkKind::StateStale => {
                 write!(f, "{of} gives a state at {at} that nobody waits for any more, time {time}")
             }
+            QuirkKind::ServingFails => write!(f, "{of} fails to begin serving at {at}, time {time}"),
+            QuirkKind::ServingSlow => write!(f, "{of} is slow to begin serving at {at}, time {time}"),
+            QuirkKind::ServingHangs => write!(f, "{of} takes seconds to begin serving at {at}, time {time}"),
             QuirkKind::TakeRefused => write!(f, "{of} refuses a state at {at}, time {time}"),
             QuirkKind::TakeSlow => write!(f, "{of} is slow to take a state at {at}, time {time}"),
             QuirkKind::TakeHangs => write!(f, "{of} never takes a state at {at}, time {time}"),

@@ -14,6 +14,7 @@ use crate::plan::drill::Drill;
 use crate::plan::{ALTER_HANDLER_TIMEOUT, node_configs};
 use crate::world::contract::Contract;
 use crate::world::host::Clock;
+use crate::world::release::Drivers;
 use crate::world::{NetFaults, World, WorldConfig};
 
 /// A host's clock.
@@ -84,6 +85,9 @@ pub struct Setup {
     /// How the drivers treat mailboxes.
     #[serde(default)]
     pub mail: super::MailSetup,
+    /// How the drivers end a move.
+    #[serde(default)]
+    pub drivers: Drivers,
     /// Whether each node has a second hub.
     #[serde(default)]
     pub neighbour: bool,
@@ -134,6 +138,9 @@ pub struct Setup {
 /// The longest duration that a setup may contain, in microseconds: one day.
 const MAX_DURATION: u64 = 24 * 60 * 60 * SECOND;
 
+/// How long a node on which moves have failed may wait before the next try, in microseconds.
+const MAX_RETRY_PAUSE: u64 = 30 * SECOND;
+
 fn yes() -> bool {
     true
 }
@@ -148,6 +155,7 @@ impl Setup {
             clocks,
             delay: 500,
             dial_timeout: SECOND,
+            drivers: Drivers::Confirming,
             prompt: true,
             long_quiet: true,
             ..Self::default()
@@ -205,6 +213,10 @@ impl Setup {
             // Allow for two timeouts: a hanging alter handler delays a start until the core's timeout, and does so
             // again if the child has moved to another node by then.
             bounds.converge += 2 * ALTER_HANDLER_TIMEOUT;
+        }
+
+        if self.drivers != Drivers::Plain {
+            bounds.converge += MAX_RETRY_PAUSE;
         }
 
         bounds.mutex &= !self.overlong;
@@ -286,7 +298,7 @@ impl Setup {
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
         world.has_alter_handlers = self.altering;
         world.breakages.max_failures = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
-        world.callbacks.reports_trials = self.drill == Some(Drill::CallbackOutage);
+        world.drivers = self.drivers;
         world.has_disks = self.disks;
         world.disks_lag = self.disks_lag;
         world.clocks_jump = self.clocks_jump;

@@ -49,6 +49,7 @@ use crate::oracles::truth::Instance;
 use crate::oracles::{Observer, ledger};
 use crate::plan::node_configs;
 use crate::world::host::Clock;
+use crate::world::release::Drivers;
 use crate::world::{World, WorldConfig};
 
 const DIAL_TIMEOUT: u64 = 1_000_000;
@@ -123,6 +124,7 @@ impl Cluster {
         let mut world = World::new(config, Observer::new(nodes, bounds));
         world.trace.is_hashing = false;
         world.keep_replies = true;
+        world.drivers = Drivers::Confirming;
         Self { world, version: 0 }
     }
 

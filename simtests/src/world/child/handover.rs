@@ -50,17 +50,6 @@ impl Children {
         true
     }
 
-    /// Lets a successor try in vain to serve. It stays a standby meanwhile.
-    pub(crate) fn try_to_serve(&mut self, cx: &mut Context<'_>, sequence: u64) {
-        let Some(it) = self.up(sequence) else { return };
-        it.standby = true;
-        it.frozen = false;
-        it.snapshot_attempt = None;
-
-        let takes = it.roll(cx, Occasion::Up).span(1_000, 2_500_000);
-        it.schedule(cx, takes, ChildStep::ServingBegun);
-    }
-
     /// Lets an instance refuse the state that it was handed.
     pub(in crate::world) fn refuse_state(&mut self, sequence: u64) -> Option<Outcome> {
         self.up(sequence)?.incoming_state.take()?;
@@ -108,6 +97,9 @@ impl Instance {
             return stale.then(|| Outcome::Event(ChildEvent::State { attempt, state, queued: Vec::new() }));
         }
 
+        if self.is_in_callback {
+            return None;
+        }
         if self.is_handling {
             self.schedule(cx, 100, ChildStep::SnapshotReady { attempt });
             return None;

@@ -1,5 +1,6 @@
 //! The children of one process: instances that start, serve, answer, fail and end, all on virtual time.
 
+mod beginning;
 mod handover;
 mod mailbox;
 
@@ -34,6 +35,8 @@ pub(crate) struct ChildFaults {
     pub(crate) start_slow: u32,
     /// A child takes seconds to start. The hang ends when the faults do.
     pub(crate) start_hangs: u32,
+    /// An instance's `begin_serving` fails or panics. It is slow or hangs as often as a start.
+    pub(crate) serving_fails: u32,
     pub(crate) ends_in_error: u32,
     /// The share of children that nearly always fail soon after each start.
     pub(crate) crash_looping: u32,
@@ -86,8 +89,8 @@ struct Instance {
     stage: Stage,
     /// The instance takes seconds to start.
     hangs_on_start: bool,
-    /// A callback of the instance hangs in an outage.
-    is_stuck: bool,
+    /// The instance runs `begin_serving`, or another callback that hangs in an outage. Commands wait meanwhile.
+    is_in_callback: bool,
     /// The instance has asked to defer its move.
     defers_move: bool,
     /// The instance was asked to stop while it was still starting.
@@ -103,7 +106,7 @@ struct Instance {
     is_handling: bool,
     /// The instance is a standby and does not serve yet.
     standby: bool,
-    /// The instance has delivered a snapshot and handles no messages.
+    /// The instance has delivered a snapshot, or has begun to serve, and handles no messages yet.
     frozen: bool,
     /// The attempt number of a pending snapshot request.
     snapshot_attempt: Option<u32>,
@@ -148,7 +151,6 @@ pub(super) enum Outcome {
         operations: Vec<u64>,
         merge: bool,
     },
-    ServingBegun,
 }
 
 /// The instances of one process, by their sequence numbers.
@@ -196,7 +198,7 @@ impl Children {
             id,
             stage: Stage::Starting,
             hangs_on_start: hangs,
-            is_stuck: false,
+            is_in_callback: false,
             defers_move: false,
             is_stop_requested: false,
             handled_count: 0,
@@ -276,7 +278,7 @@ impl Children {
                 // Like the real driver, kill an instance that is still starting at the deadline.
                 return it.schedule(cx, deadline, ChildStep::Killed);
             }
-            Stage::Up if hangs || it.is_stuck => it.schedule(cx, deadline, ChildStep::Killed),
+            Stage::Up if hangs || it.is_in_callback => it.schedule(cx, deadline, ChildStep::Killed),
             Stage::Up => it.schedule(cx, takes, ChildStep::Stopped),
         }
 
@@ -315,6 +317,11 @@ impl Children {
             }
             (ChildStep::Stopped, Stage::Stopping) => self.exit(sequence, ExitReason::Shutdown),
             (ChildStep::Killed, Stage::Stopping) => self.exit(sequence, ExitReason::Killed),
+            // Like the real driver, let a child that is done complete its move first.
+            (ChildStep::Done, Stage::Up) if may_fail && it.is_in_callback => {
+                it.schedule(cx, 100_000, step);
+                None
+            }
             (ChildStep::Done, Stage::Up) if may_fail => {
                 cx.count("child_ends_content");
                 Some(Outcome::Ending)
@@ -329,10 +336,7 @@ impl Children {
                 Some(Outcome::Event(ChildEvent::SnapshotPending { attempt, is_busy }))
             }
             (ChildStep::StateAdopted, Stage::Up) => it.finish_adoption(cx),
-            // Like the real driver, let a successor that is asked for its state hand that state on.
-            (ChildStep::ServingBegun, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
-                Some(Outcome::ServingBegun)
-            }
+            (ChildStep::ServingBegun, Stage::Up | Stage::Stopping) => self.finish_beginning(cx, sequence),
             // The drawn time stands for all ticks of the timer, so that the end can race with any message.
             (ChildStep::Idle, Stage::Up) if may_fail && idle::is_over(u8::MAX, it.mailbox.len()) => {
                 cx.count("child_idle");
@@ -342,28 +346,23 @@ impl Children {
         }
     }
 
-    /// The callback that returns in this step, unless the step is outdated.
-    pub(super) fn returning_callback(&self, sequence: u64, step: ChildStep) -> Option<Callback> {
-        let it = self.instances.get(&sequence)?;
+    /// The callbacks that return in this step. None do if the step is outdated.
+    pub(super) fn returning_callbacks(&self, sequence: u64, step: ChildStep) -> &'static [Callback] {
+        let Some(it) = self.instances.get(&sequence) else { return &[] };
         match (step, it.stage) {
-            (ChildStep::Up, Stage::Starting) => Some(Callback::Start),
-            (ChildStep::StateAdopted, Stage::Up) if it.standby => Some(Callback::AcceptHandover),
-            (ChildStep::ServingBegun, Stage::Up) if !it.frozen && it.snapshot_attempt.is_none() => {
-                Some(Callback::BeginServing)
-            }
-            _ => None,
+            (ChildStep::Up, Stage::Starting) if it.standby => &[Callback::Start],
+            (ChildStep::Up, Stage::Starting) => &[Callback::Start, Callback::BeginServing],
+            (ChildStep::StateAdopted, Stage::Up) if it.standby => &[Callback::AcceptHandover],
+            (ChildStep::ServingBegun, Stage::Up | Stage::Stopping) if !it.is_handling => &[Callback::BeginServing],
+            _ => &[],
         }
     }
 
     /// Postpones the return of a callback to the time `until`.
     pub(super) fn hang(&mut self, cx: &mut Context<'_>, sequence: u64, step: ChildStep, until: u64) {
         let Some(it) = self.instances.get_mut(&sequence) else { return };
-        it.is_stuck = true;
+        it.is_in_callback = true;
         it.schedule(cx, until - cx.now, step);
-    }
-
-    pub(super) fn end_hang(&mut self, sequence: u64) {
-        self.instances.entry(sequence).and_modify(|it| it.is_stuck = false);
     }
 
     pub(super) fn fail_start(&mut self, sequence: u64) -> Option<Outcome> {

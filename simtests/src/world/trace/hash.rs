@@ -231,6 +231,7 @@ enums! {
     ChildEvent {
         0 Started, 1 StartFailed { reason }, 2 Exited { reason }, 3 Replied { call, reply }, 4 Altered { spec },
         5 State { attempt, state, queued }, 6 StateTaken { result }, 7 Refused { call }, 30 Room { free },
+        31 ServingBegun { result },
     }
     ExitReason { 0 Normal, 1 Shutdown, 2 Error(reason), 3 Killed, }
     Request {
@@ -262,7 +263,7 @@ enums! {
         11 Alter { hub, pid, spec }, 12 SampleLoad { hub }, 13 TakeState { hub, id, sequence, attempt, deadline },
         14 GiveState { hub, id, sequence, state, why, deadline }, 15 Serve { hub, id, sequence, token },
         16 HubClosed { hub }, 17 Persist { number, state }, 30 AwaitRoom { hub, sequence, is_half },
-        31 Dropped { hub, id, count },
+        31 Dropped { hub, id, count }, 32 BeginServing { hub, id, sequence, token },
     }
     Lane { 0 Probe, 1 Bulk, }
     Role { 0 Active, 1 Passive, }

@@ -88,6 +88,9 @@ impl Run {
         if scene != Scene::BadRelease {
             self.watch(promises, until.saturating_sub(self.world.now))?;
         }
+        // A child that cannot stay where it is gets a pin if its owner lacks the kind or cannot read the arguments.
+        promises.has_pins |= self.world.ongoing_outage().is_some_and(CallbackOutage::rejects_specs);
+
         self.world.end_callback_outage();
         self.world.undo_steering(hosts);
         self.check_no_trace(promises)
@@ -266,7 +269,7 @@ impl Run {
 
         for host in restarted {
             self.await_members(promises)?;
-            self.leave_in_outage(promises, host, false, Duration::from_secs(20))?;
+            self.leave_in_outage(promises, host, false, Duration::from_secs(30))?;
             self.world.boot(host, false);
         }
         self.await_members(promises)
@@ -315,7 +318,8 @@ impl Run {
             Request::Leave { deadline }
         };
 
-        let stranded = self.children_without_taker(promises, host, micros(deadline));
+        let since = self.world.now;
+        let mut stranded = self.children_without_taker(promises, host, since, micros(deadline));
         let leave = (host, self.world.request(host, request));
         let within = micros(deadline) + self.bounds().stop + self.bounds().slack;
         self.watch_until(promises, within, |run| run.world.replies.contains_key(&leave))?;
@@ -324,7 +328,10 @@ impl Run {
         }
 
         self.await_exit(host, 0)?;
-        self.check_account(promises, host, stranded)?;
+
+        // A state may have reached the leaver meanwhile, and have got another type there.
+        stranded.extend(self.children_without_taker(promises, host, since, micros(deadline)));
+        self.check_account(promises, host, &stranded)?;
         Some(true)
     }
 

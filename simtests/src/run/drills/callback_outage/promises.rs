@@ -27,7 +27,7 @@ const NO_TRACE: &str = "the end of an outage";
 /// How long a node's readiness may lag behind the facts, since the nodes must hear of each other.
 const READINESS_LAG: u64 = 4 * SECOND;
 /// How long a leave may take to find a taker that works, beside the time for the moves themselves.
-const TIME_TO_FIND_TAKER: u64 = 10 * SECOND;
+const TIME_TO_FIND_TAKER: u64 = 8 * SECOND;
 /// How long an outage may leave traces, beside the time for the moves themselves.
 const TIME_TO_RECOVER: u64 = 60 * SECOND;
 /// The tries of a kind that a back-off allows at first. Later it allows one in `LONG_BACK_OFF`.
@@ -37,7 +37,7 @@ const LONG_BACK_OFF: u64 = 20 * SECOND;
 /// What the callers and operators know.
 pub(super) struct Promises {
     pub(super) hosts: Vec<HostId>,
-    /// The children that the drill has started. No operator has pinned those, unless `has_pins`.
+    /// The children that the drill has started. None of those is pinned, unless `has_pins`.
     pub(super) started: BTreeSet<ChildId>,
     pub(super) has_pins: bool,
     /// The children that have served before the outage.
@@ -125,7 +125,7 @@ impl Promises {
 
 /// Whether a node is unready only for the sake of the children that move to it.
 fn lacks_proof(hub: &Hub) -> bool {
-    matches!(hub.readiness(), Err(NotReady::TryingStates | NotReady::UndecodableStates))
+    matches!(hub.readiness(), Err(NotReady::TryingStates | NotReady::CannotStart | NotReady::UndecodableStates))
 }
 
 impl Run {
@@ -212,7 +212,7 @@ impl Run {
 
         self.world.count("state_lost_with_account");
         let problem = if !child.was_stranded {
-            Some(format!("{id} has lost its state, although no node has left without a taker"))
+            Some(format!("{id} has lost its state, although no leave has lost a state without a taker"))
         } else if promises.accounted_losses == 0 {
             Some(format!("{id} has lost its state, and no account of a leave says so"))
         } else {
@@ -223,14 +223,21 @@ impl Run {
     }
 
     /// The children that the outage may keep from reaching another node before the deadline of a leave.
-    pub(super) fn children_without_taker(&self, promises: &Promises, leaver: HostId, deadline: u64) -> Vec<ChildId> {
+    pub(super) fn children_without_taker(
+        &self,
+        promises: &Promises,
+        leaver: HostId,
+        since: u64,
+        deadline: u64,
+    ) -> BTreeSet<ChildId> {
         let turns = promises.children.len() as u64 / self.bounds().at_a_time;
         let needed = self.bounds().leaves + turns * self.bounds().turn;
         let outage = self.world.callbacks.outage.as_ref();
-        let last_chance = (self.world.now + deadline).saturating_sub(needed + TIME_TO_FIND_TAKER);
-        let is_short = last_chance < self.world.now;
+        // A leave keeps the last third of its time for the ends of its children.
+        let last_chance = (since + deadline * 2 / 3).saturating_sub(needed + TIME_TO_FIND_TAKER);
+        let is_short = last_chance < since;
         if !is_short && outage.is_none_or(|outage| outage.until <= last_chance) && self.has_stand_ins() {
-            return Vec::new();
+            return BTreeSet::new();
         }
 
         // A leave cannot know that a callback will hang on the taker that it tries first.
@@ -247,21 +254,27 @@ impl Run {
         &mut self,
         promises: &mut Promises,
         host: HostId,
-        stranded: Vec<ChildId>,
+        stranded: &BTreeSet<ChildId>,
     ) -> Option<()> {
-        let lost = self.world.callbacks.accounts.remove(&host).unwrap_or_default().states();
+        let account = self.world.callbacks.accounts.remove(&host).unwrap_or_default();
+        let lost = account.states();
         promises.accounted_losses += lost;
 
         let late = promises.started.iter().filter(|id| !promises.children.contains_key(*id));
         let most = (stranded.len() + late.count()) as u64;
-        for id in &stranded {
+        for id in stranded {
             // A successor that has accepted a state keeps that state when its sender has gone.
-            let has_arrived = self.world.last_host_of(id).is_some() || self.world.hangs_with_state(id);
-            promises.children.get_mut(id)?.was_stranded |= !has_arrived;
+            promises.children.get_mut(id)?.was_stranded |= lost > 0 && !self.world.hangs_with_state(id);
         }
 
         let problem = (lost > most).then(|| format!("its leave loses {lost} states, and only {most} had no taker"));
-        self.report_check(host, KEEPS_STATE, problem)
+        self.report_check(host, KEEPS_STATE, problem)?;
+
+        // A child that no other node could even start is expected to return with this node.
+        let outage = self.world.callbacks.outage.as_ref();
+        let has_takers = self.has_stand_ins() && outage.is_none_or(|outage| !outage.rejects_specs());
+        let is_falsely_clean = lost > 0 && has_takers && !account.is_failure();
+        self.report_check(host, KEEPS_STATE, is_falsely_clean.then(|| format!("its leave is clean with {account}")))
     }
 
     /// After the first failure, one child of a kind at a time tries a node that has joined, with a back-off.
@@ -306,11 +319,17 @@ impl Run {
             return Some(format!("{} is {:?}", node_name(*host), self.world.hub(*host).map(Hub::readiness)));
         }
 
+        if let Some(host) = promises.hosts.iter().find(|host| self.refuses_children(**host)) {
+            return Some(format!("{} refuses children", node_name(*host)));
+        }
+
         let is_misplaced = |id: &&ChildId| {
             let hosts = self.serving(id);
             hosts.is_empty() || hosts.iter().any(|host| promises.belongs_on(id, *host) == Some(false))
         };
-        let id = promises.started.iter().find(is_misplaced)?;
+        // A start that fails in the outage is undone.
+        let declared = self.declared_at(promises.hosts[0]);
+        let id = promises.started.iter().filter(|id| declared.contains(id)).find(is_misplaced)?;
         let nodes: Vec<_> = self.serving(id).into_iter().map(node_name).collect();
         Some(format!("{id} serves on {nodes:?}"))
     }
