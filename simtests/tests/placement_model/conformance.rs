@@ -8,7 +8,7 @@ use crate::hub::Hub;
 use crate::real::RealCluster;
 use crate::scenario::Scenario;
 use crate::scenarios::{PLAIN, calm, hot, hot_and_back, move_to, start, steer, stop, two_copies, two_pins};
-use crate::trace::Seen::{self, Ended, Promoted, Serves, Starts, Stops};
+use crate::trace::Seen::{self, CannotBegin, Ended, Promoted, Serves, Starts, Stops};
 use crate::trace::Trace;
 use crate::words::Steer;
 
@@ -68,6 +68,19 @@ fn a_node_crashes_during_a_move() {
 #[test]
 fn a_node_crashes_during_a_hot_move() {
     conforms(&move_and_crash(hot()), (1, Serves));
+}
+
+/// The second failure may be that of the source, which then keeps the state and starts again.
+#[test]
+fn callbacks_fail_during_a_hot_move() {
+    let left = Budget { callbacks: 2, ..Budget::default() };
+    conforms(&Scenario { script: vec![move_to(0, 1)], budget: left, ..hot() }, (2, CannotBegin));
+}
+
+#[test]
+fn a_callback_fails_and_a_node_crashes() {
+    let plain = move_and_crash(hot());
+    conforms(&Scenario { budget: Budget { callbacks: 1, ..plain.budget }, ..plain }, (1, Serves));
 }
 
 #[test]

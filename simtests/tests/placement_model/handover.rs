@@ -27,7 +27,7 @@ impl Node {
     pub(crate) fn commit(&mut self, child: usize, node: usize, sequence: u8, effects: &mut Vec<Effect>) {
         let heir = Partner { node, boot: self.peers[node], sequence };
         let tokens = self.own().claims[child].zip(self.partner(child, heir));
-        let is_stale = |(mine, its): (Claim, Claim)| mine.phase == Phase::Serving && its.token <= mine.token;
+        let is_stale = |(mine, its): (Claim, Claim)| its.token <= mine.token;
         if tokens.is_some_and(is_stale) {
             return effects.push(Effect::Aborts { child, heir });
         }

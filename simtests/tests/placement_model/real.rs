@@ -1,12 +1,12 @@
 //! Real `Hub`s run a scenario of the model in a seeded order of messages, requests and faults.
 //!
-//! As in the model, instances start and answer at once, but may take any time to stop. Timers fire when
-//! no other action is enabled.
+//! As in the model, instances start and answer at once, but may take any time to begin serving and to stop.
+//! Timers fire when no other action is enabled.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
+use process_hub_core::config::{Factor, HubConfig, HubOptions, Migration, Model, Redundancy, Signal};
 use process_hub_core::driver::testing::{Due, Instances, Output};
 use process_hub_core::driver::{ChildEvent, Effect, Request};
 use process_hub_core::hashing::{Ring, stable_hash};
@@ -18,6 +18,7 @@ use process_hub_core::steering::Steer as Steering;
 use process_hub_core::{ExitReason, Hub, Time};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
+use smol_str::SmolStr;
 
 use crate::cluster::{Budget, pairs};
 use crate::scenario::{Action, Ask, Scenario};
@@ -52,6 +53,15 @@ fn config(scenario: &Scenario) -> HubConfig {
     config
 }
 
+fn hub(scenario: &Scenario, at: usize, now: Time) -> Hub {
+    let mut options = HubOptions::default();
+    options.confirms_serving = true;
+
+    let mut hub = Hub::new(config(scenario), member(at), at == 0, now).unwrap();
+    hub.set_options(options);
+    hub
+}
+
 /// Finds a child id for which the real hash ring orders the nodes as the model does for its first child.
 fn child(scenario: &Scenario) -> ChildId {
     let ring = Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::Attributes::default().weight)));
@@ -74,6 +84,8 @@ pub(crate) struct RealCluster<'a> {
     wires: [[VecDeque<HubInput>; NODES]; NODES],
     /// Each node has at most one instance, since there is one child.
     instances: [Instances; NODES],
+    /// The instance of each node whose `begin_serving` runs.
+    beginning: [Option<u64>; NODES],
     /// The requests of the script that are still to come.
     open: Vec<usize>,
     budget: Budget,
@@ -88,9 +100,10 @@ impl<'a> RealCluster<'a> {
             scenario,
             child: child(scenario),
             now,
-            hubs: std::array::from_fn(|at| Some(Hub::new(config(scenario), member(at), at == 0, now).unwrap())),
+            hubs: std::array::from_fn(|at| Some(hub(scenario, at, now))),
             wires: Default::default(),
             instances: Default::default(),
+            beginning: Default::default(),
             open: vec![],
             budget: Budget::default(),
             seen: vec![],
@@ -179,6 +192,10 @@ impl<'a> RealCluster<'a> {
                 _ => {}
             }
 
+            if self.beginning[at].is_some() {
+                actions.push(Action::Begun(at, 0));
+                actions.extend((self.budget.callbacks > 0).then_some(Action::CannotBegin(at, 0)));
+            }
             if self.budget.crashes > 0 && self.scenario.crashable.contains(&at) {
                 actions.push(Action::Crash(at));
             }
@@ -209,6 +226,11 @@ impl<'a> RealCluster<'a> {
                 self.ask(at, which as u64, self.scenario.script[which]);
             }
             Action::Ended(at, _) => self.exit(at, ExitReason::Shutdown),
+            Action::Begun(at, _) => self.finish_beginning(at, Ok(())),
+            Action::CannotBegin(at, _) => {
+                self.budget.callbacks -= 1;
+                self.finish_beginning(at, Err("no database".into()));
+            }
             Action::Fail(at, _) => {
                 self.budget.failures -= 1;
                 self.exit(at, ExitReason::Killed);
@@ -227,6 +249,11 @@ impl<'a> RealCluster<'a> {
             }
             _ => unreachable!("{action:?} is never offered"),
         }
+    }
+
+    fn finish_beginning(&mut self, at: usize, result: Result<(), SmolStr>) {
+        let sequence = self.beginning[at].take().unwrap();
+        self.input(at, HubInput::Child { sequence, event: ChildEvent::ServingBegun { result } });
     }
 
     fn exit(&mut self, at: usize, reason: ExitReason) {
@@ -282,8 +309,10 @@ impl<'a> RealCluster<'a> {
                 Output::Effect(Effect::SetRole { role, .. }, _) => {
                     self.seen.push((at, Seen::role(role == Role::Active)));
                 }
+                Output::Effect(Effect::BeginServing { sequence, .. }, _) => self.beginning[at] = Some(sequence),
                 // A stop is answered later, by `Action::Ended`.
-                Output::Ended(_) | Output::Effect(_, None | Some(Due::Stop(..))) => {}
+                Output::Effect(_, Some(Due::Stop(..))) => self.beginning[at] = None,
+                Output::Ended(_) | Output::Effect(_, None) => {}
                 Output::Effect(_, Some(due)) => answers.extend(Instances::answer(due, Ok("state".into()))),
             }
         });
