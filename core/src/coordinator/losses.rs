@@ -7,6 +7,7 @@ use crate::coordinator::Hub;
 use crate::driver::{DropCause, Effects, StopReason};
 use crate::id::ChildId;
 use crate::leave::{LeaveAccount, Loss, Lost};
+use crate::placement::Prospect;
 use crate::protocol::{HubMessage, Phase, RowState};
 use crate::registry::Key;
 use crate::step::Step;
@@ -88,8 +89,12 @@ impl Hub {
             return;
         }
 
+        // A child whose takers have only failed on it does not wait for this node's return. It starts there without its
+        // state, which is no expected loss.
         let is_unplaced = why == StopReason::Leaving && !self.site.serves_elsewhere(key);
-        if is_unplaced {
+        let is_refused =
+            || self.site.move_settings(key).hands_over && self.placement.prospect(&self.site, key) == Prospect::Retries;
+        if is_unplaced && !is_refused() {
             self.note_loss(key.id.clone(), Loss::Unplaced);
         }
 

@@ -6,3 +6,4 @@ mod locks;
 mod mail;
 mod migration;
 mod moves;
+mod outages;
