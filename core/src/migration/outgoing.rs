@@ -165,8 +165,10 @@ impl Migrations {
         named: (&NodeId, u64),
     ) -> Result<InstanceRef, Option<HandoverAction>> {
         let to = site.find_remote(key, named, RowState::Standby).ok_or(None)?;
-        let serving = site.registry.own_row(key).filter(|row| row.state == RowState::Running);
-        let is_older = |row: &Row| site.target(row) == to && serving.is_some_and(|mine| has_stale_token(row, mine));
+        // A kept state's token counts too, if a `begin_serving` that has failed here may have used that token.
+        let has_used_token = |row: &&Row| row.state == RowState::Running || self.confirms_serving;
+        let mine = site.registry.own_row(key).filter(has_used_token);
+        let is_older = |row: &Row| site.target(row) == to && mine.is_some_and(|mine| has_stale_token(row, mine));
         let is_abandoned = self.is_abandoned(sequence, &to);
         if !is_abandoned && !site.registry.peer_rows(key).any(is_older) {
             return Ok(to);
