@@ -334,7 +334,7 @@ impl Placement {
     }
 
     /// Whether the release of `node` has the child's kind, and reads its arguments, as far as this node knows.
-    pub(super) fn can_read(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
+    pub(crate) fn can_read(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
         let lacks_kind = site
             .registry
             .winner(key)

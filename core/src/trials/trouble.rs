@@ -272,7 +272,7 @@ impl Trouble {
     }
 
     /// Reviews a slice of the changed failures, and forgets those whose children will not come here anyway.
-    fn forget_failures(&mut self, Facts { site, .. }: Facts<'_>) {
+    fn forget_failures(&mut self, Facts { site, placement, .. }: Facts<'_>) {
         for _ in 0..site.config().children_per_slice() {
             let Some(key) = self.changed.pop_first() else { return };
             let start = site.registry.winner(&key).map(|start| start.dot);
@@ -280,7 +280,9 @@ impl Trouble {
 
             // The next complete view reviews all failures again.
             let may_be_due = !site.view.is_complete() || site.may_come_here(&key);
-            if !(is_same_start && may_be_due) {
+            // Beside older members a failure is reported for good, so no try could ever end it.
+            let may_try_again = placement.can_read(site, &site.me.node, &key);
+            if !(is_same_start && may_be_due && may_try_again) {
                 self.failures.remove(&key);
             }
         }
@@ -363,11 +365,12 @@ impl Trouble {
     fn next_failed_child(&self, Facts { site, placement, .. }: Facts<'_>) -> Option<Key> {
         let last = self.last_tried.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
         let later = self.failures.range::<Key, _>((last, Bound::Unbounded));
-        let mut children = later.chain(&self.failures).map(|(key, _)| key);
+        let children = later.chain(&self.failures).map(|(key, _)| key);
 
         // A start that hangs on the stand-in must give way in the end.
         let has_waited = self.pause == MAX_PAUSE && !is_any_member_leaving(site);
         children
+            .filter(|key| site.may_come_here(key))
             .find(|key| has_waited || !placement.moves_to_stand_in(site, key))
             .cloned()
     }
