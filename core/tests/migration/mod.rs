@@ -6,5 +6,6 @@ mod kept;
 mod locks;
 mod lost;
 mod move_limits;
+mod stand_ins;
 pub(crate) mod steps;
 mod views;
