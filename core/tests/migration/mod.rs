@@ -7,5 +7,6 @@ mod locks;
 mod lost;
 mod move_limits;
 mod serving;
+mod stand_ins;
 pub(crate) mod steps;
 mod views;

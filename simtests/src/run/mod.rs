@@ -11,6 +11,7 @@ use crate::oracles::bounds::Bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen, Violation};
 use crate::plan::decisions::{Decisions, Setup};
+use crate::plan::drill::Drill;
 use crate::plan::generator::Generator;
 use crate::plan::mail::bursts_before;
 use crate::plan::space::Feature;
@@ -359,8 +360,9 @@ impl Run {
 
         self.stage = Stage::Join;
 
-        // The drills and trials have faults of their own.
-        if self.setup.contract.is_some_and(|contract| contract.faults <= Faults::Crashes) {
+        // The drills and trials have faults of their own. An outage of callbacks needs only planned acts.
+        let is_healthy = self.setup.contract.is_some_and(|contract| contract.faults <= Faults::Crashes);
+        if is_healthy && self.setup.drill != Some(Drill::CallbackOutage) {
             return self.calm_span(&survivors);
         }
 
@@ -371,8 +373,10 @@ impl Run {
             return self.drill(drill, &survivors);
         }
 
-        let survivors = self.join(survivors);
-        self.trial(&survivors);
+        if !is_healthy {
+            let survivors = self.join(survivors);
+            self.trial(&survivors);
+        }
     }
 
     /// Joiners that lose a link search for another 20 s, and finish their round of 3 s, before they found a cluster.
@@ -544,6 +548,10 @@ impl Run {
                 && (!hub.steering().paused || self.world.has_lasting_steering)
         };
 
+        if survivors.iter().any(|host| self.refuses_children(*host)) {
+            return false;
+        }
+
         // If a link is cut for good, also compare the registries entry by entry. Relayed messages may be late, so a
         // node may not know of a running copy yet although all nodes agree on the owners.
         let is_parted = self.world.counts.contains_key(PERMANENT_CUT_COUNTER);
@@ -570,6 +578,11 @@ impl Run {
             .filter(|instance| instance.serves() && instance.stop_reason.is_none())
             .count();
         hubs.iter().all(same) && first.view().len() == survivors.len() && live == wanted_copies(first)
+    }
+
+    /// Whether a node has yet to try a child again whose move has failed there.
+    fn refuses_children(&self, host: HostId) -> bool {
+        self.world.hub(host).is_some_and(|hub| hub.refused_states().next().is_some())
     }
 
     /// Waits for the hubs to settle, at most until the time `bound` or slightly later. Then passes each hub's state to

@@ -6,7 +6,7 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
-use process_hub_core::{LoadSample, StateUse};
+use process_hub_core::{LoadSample, Node, StateUse};
 
 use super::World;
 use super::context::context;
@@ -48,6 +48,7 @@ impl World {
             Effect::GiveState { sequence, state, why, .. } => {
                 children.offer_state(context!(self), sequence, state, &why)
             }
+            Effect::BeginServing { sequence, .. } => children.begin_serving(context!(self), sequence),
             Effect::Serve { sequence, .. } => self.serve_child(host, sequence),
             Effect::Reply { id, reply } => self.replied(host, id, reply),
             Effect::Hook { event, .. } => {
@@ -118,6 +119,8 @@ impl World {
         self.count_monitor(&reply);
 
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
+            let account = self.node(host).and_then(Node::leave_account);
+            self.callbacks.accounts.extend(account.map(|account| (host, account)));
             self.departed_hosts.push(host);
         }
         if let (Reply::Stayed(_), Some(process)) = (&reply, &mut self.hosts[host].process) {
@@ -212,7 +215,7 @@ impl World {
             } => {
                 matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit)
             }
-            other => matches!(other, Effect::Serve { .. }),
+            other => matches!(other, Effect::BeginServing { .. } | Effect::Serve { .. }),
         };
 
         // Offer only a third of these effects as targets for a fault. A waiting fault takes the first one offered, so
@@ -226,7 +229,8 @@ impl World {
             Effect::Dial { .. } => Moment::Handshake,
             Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } => Moment::Lock,
             Effect::GiveState { why: StateUse::Merge { .. }, .. } => Moment::Merge,
-            Effect::TakeState { .. } | Effect::GiveState { .. } | Effect::Serve { .. } => Moment::Move,
+            Effect::TakeState { .. } | Effect::GiveState { .. } => Moment::Move,
+            Effect::BeginServing { .. } | Effect::Serve { .. } => Moment::Move,
             Effect::Stop { .. } => Moment::Stop,
             Effect::Reply { reply: Reply::Start(Ok(_)) | Reply::Stop(Ok(_)), .. } => Moment::Answer,
             Effect::Send { message: Packet(Message::Hub { body, .. }), .. } => match body {

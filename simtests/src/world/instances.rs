@@ -3,23 +3,22 @@
 use std::time::Duration;
 
 use process_hub_core::ExitReason;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, Trial};
 use process_hub_core::id::ChildId;
 
 use super::World;
-use super::bad_release::Release;
 use super::child::Outcome;
 use super::context::context;
 use super::event::ChildStep;
 use super::host::Arrival;
 use super::quirks::{Occasion, QuirkKind};
+use super::release::Interface;
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
 impl World {
     pub(super) fn start_child(&mut self, host: HostId, sequence: u64, id: &ChildId, standby: bool) {
-        let is_unknown = self.cannot_read(host, id) || self.release_of(host) == Release::LacksKinds;
-        let fails = self.hosts[host].starts_fail || is_unknown || self.breakages.fails_start(host, id);
+        let fails = self.hosts[host].starts_fail || self.cannot_read(host, id) || self.breakages.fails_start(host, id);
         self.draw_monitors(host, sequence);
         self.hosts[host]
             .children
@@ -27,14 +26,25 @@ impl World {
     }
 
     pub(super) fn serve_child(&mut self, host: HostId, sequence: u64) {
-        if self.begin_to_fail(host, sequence) {
-            return;
-        }
-
+        let is_successor = self
+            .observer
+            .truth
+            .instance(host, sequence)
+            .is_some_and(|it| it.up_at.is_none());
         if self.hosts[host].children.serve(sequence) {
+            self.note_serving(host, sequence);
             self.notify_oracles(&Seen::Serving { host, sequence });
+            if is_successor {
+                self.report_trial(host, sequence, Trial::Passed);
+            }
         }
         self.begin_next_message(host, sequence);
+    }
+
+    fn report_trial(&mut self, host: HostId, sequence: u64, trial: Trial) {
+        if self.interface_of(host) == Interface::ReportsTrials {
+            self.send_child_event(host, sequence, ChildEvent::StateTried { trial });
+        }
     }
 
     pub(super) fn begin_next_message(&mut self, host: HostId, sequence: u64) {
@@ -69,6 +79,10 @@ impl World {
     }
 
     pub(super) fn child_step(&mut self, host: HostId, sequence: u64, step: ChildStep) {
+        if self.strike_callback(host, sequence, step) {
+            return;
+        }
+
         if let Some(outcome) = self.hosts[host].children.step(context!(self), sequence, step, &self.breakages) {
             self.pass_on(host, sequence, outcome);
         }
@@ -80,6 +94,7 @@ impl World {
             Outcome::Event(event) => self.send_child_event(host, sequence, event),
             Outcome::Up { serves } => {
                 if serves {
+                    self.note_serving(host, sequence);
                     self.notify_oracles(&Seen::Serving { host, sequence });
                 }
                 self.send_child_event(host, sequence, ChildEvent::Started);
@@ -117,13 +132,11 @@ impl World {
                 let state = if refuses { Err("told to refuse".into()) } else { Ok(state) };
                 self.send_child_event(host, sequence, ChildEvent::State { attempt, state, queued });
             }
-            Outcome::CannotServe => self.give_up_serving(host, sequence),
-            Outcome::Adopted { state, merge: false, .. } if !self.try_state(host, sequence, state) => {
-                let result = Err("a field is missing".into());
-                self.send_child_event(host, sequence, ChildEvent::StateTaken { result });
-            }
             Outcome::Adopted { state, ref operations, merge } => {
                 self.notify_oracles(&Seen::StateAdopted { host, sequence, state, operations, merge });
+                if !merge {
+                    self.report_trial(host, sequence, Trial::Pending);
+                }
                 self.send_child_event(host, sequence, ChildEvent::StateTaken { result: Ok(()) });
             }
         }

@@ -12,8 +12,8 @@
 //! | `operator` | `steering` |
 
 pub(crate) mod act;
-pub(crate) mod bad_release;
 pub(crate) mod breakage;
+pub(crate) mod callback_outage;
 pub(crate) mod child;
 mod clock;
 mod codec;
@@ -48,7 +48,7 @@ mod process;
 mod pulses;
 mod quiet_phase;
 pub(crate) mod quirks;
-mod release;
+pub(crate) mod release;
 mod search;
 mod second_hub;
 mod settings;
@@ -141,7 +141,7 @@ pub(crate) struct World {
     pub(crate) net_faults: NetFaults,
     pub(crate) child_faults: ChildFaults,
     pub(crate) breakages: breakage::Breakages,
-    pub(crate) releases: bad_release::Releases,
+    pub(crate) callbacks: callback_outage::Callbacks,
     queue: Queue,
     pub(crate) dice: Dice,
     /// Whether the faults are over.
@@ -159,6 +159,7 @@ pub(crate) struct World {
     pub(crate) clocks_jump: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
+    pub(crate) drivers: release::Drivers,
     pub(crate) mail: mail::Mail,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox_capacity: usize,
@@ -224,7 +225,7 @@ impl World {
             net_faults: NetFaults::default(),
             child_faults: ChildFaults::default(),
             breakages: breakage::Breakages::default(),
-            releases: bad_release::Releases::default(),
+            callbacks: callback_outage::Callbacks::default(),
             queue: Queue::default(),
             dice: Dice::drawn(seed),
             healed: false,
@@ -235,6 +236,7 @@ impl World {
             disk_failure_rate: 0,
             clocks_jump: false,
             two_releases: false,
+            drivers: release::Drivers::default(),
             mail: mail::Mail::default(),
             mailbox_capacity: usize::MAX,
             frame_gap: 0,

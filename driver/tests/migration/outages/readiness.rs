@@ -68,6 +68,16 @@ async fn a_release_that_cannot_read_the_arguments_is_never_ready_and_stops_no_ch
         assert_eq!(old.last_copies().await.unwrap()[0].children, 12);
         assert!(old.try_leave(seconds(5)).await.is_err());
 
+        // The label makes the node ready, but no more able to read the arguments.
+        bad.operator()
+            .set_labels(["accept-loss:room"].into_iter().collect())
+            .await
+            .unwrap();
+        sleep(seconds(1)).await;
+        assert_eq!((bad.readiness(), old.last_copies().await.unwrap().len()), (Ok(()), 1));
+        bad.operator().set_labels(Default::default()).await.unwrap();
+        until("the demand returns", || bad.readiness().is_err()).await;
+
         let rooms = (0..12).map(|number| id(&format!("room{number}")));
         cluster.any_hub().stop_children(rooms).await.unwrap();
         until("no room is due", || bad.readiness().is_ok()).await;
