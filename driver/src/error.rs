@@ -283,6 +283,13 @@ impl CallError {
     pub fn is_undecodable(&self) -> bool {
         matches!(self, Self::Refused(why) if why.is_undecodable())
     }
+
+    /// Whether the call has timed out while the child's state waited for an instance that can begin to serve, as during
+    /// an outage of its database. The message was not handled, and the error's text names the cause.
+    #[must_use]
+    pub fn is_not_serving(&self) -> bool {
+        matches!(self, Self::Refused(why) if why.is_not_serving())
+    }
 }
 
 /// [`Hub::save`](crate::Hub::save) cannot confirm that the hub is saved.

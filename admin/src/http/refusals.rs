@@ -66,7 +66,7 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
         Why::Timeout(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
         // Error `not_serving` (503): the child's state waits for an instance that can begin to serve; the message was
         //   not handled
-        Why::NotServing(..) => (StatusCode::SERVICE_UNAVAILABLE, "not_serving"),
+        Why::Failed(..) if why.is_not_serving() => (StatusCode::SERVICE_UNAVAILABLE, "not_serving"),
         // Error `gone` (502): the child ended before it replied
         Why::Gone(_) => (StatusCode::BAD_GATEWAY, "gone"),
         // Error `child_failed` (500): the child's callback failed; see the log of its node
@@ -81,8 +81,8 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
             ApiError::new(status, code, why, "read the child's state before you repeat it")
         }
         // The cause is the child's own text, so no colon marks the hint.
-        Why::NotServing(id, cause) => {
-            let hint = "the message was not handled: try again later, and see `process-hub doctor`";
+        Why::Failed(id, cause) if why.is_not_serving() => {
+            let hint = "try again later, and see `process-hub doctor`";
             ApiError::new(status, code, format!("child `{id}` does not serve: {cause}"), hint)
         }
         Why::Failed(..) => ApiError::new(status, code, why, "see the log of the child's node"),

@@ -294,18 +294,13 @@ pub enum CallError {
     #[error("child `{0}` ended before it replied; it may or may not have handled the message")]
     Gone(ChildId),
     /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason, and
-    /// [`CallError::is_undecodable`] recognises the first case.
+    /// [`CallError::is_undecodable`] recognises the first case. [`CallError::is_not_serving`] marks a child that has
+    /// no instance.
     #[error("child `{0}` failed on the message: {1}")]
     Failed(ChildId, SmolStr),
     /// The hub has no quorum. The message was not handled.
     #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
-    /// The call has timed out while no instance could begin to serve with the child's state. The text has the cause.
-    /// The message was not handled.
-    #[error("child `{0}` does not serve: {1}; try again later")]
-    // Only the caller's own node raises this error, so it is no part of the protocol.
-    #[serde(skip)]
-    NotServing(ChildId, SmolStr),
 }
 
 crate::debug_as_sentence!(StartError, StopError, GetOrStartError, ResetError, LeaveHubError, CallError);
@@ -315,13 +310,10 @@ impl CallError {
     #[must_use]
     pub fn may_have_been_handled(&self) -> bool {
         match self {
-            Self::NotFound(_)
-            | Self::UnknownHub(_)
-            | Self::Overloaded(_)
-            | Self::TooLarge { .. }
-            | Self::Locked(_)
-            | Self::NotServing(..) => false,
-            Self::Failed(..) => !self.is_undecodable(),
+            Self::NotFound(_) | Self::UnknownHub(_) | Self::Overloaded(_) | Self::TooLarge { .. } | Self::Locked(_) => {
+                false
+            }
+            Self::Failed(..) => !self.is_undecodable() && !self.is_not_serving(),
             Self::Timeout(_) | Self::Gone(_) => true,
         }
     }
@@ -339,14 +331,31 @@ impl CallError {
     /// [`CallError::is_undecodable`] holds for the caller. The child must not have acted on the message.
     #[must_use]
     pub fn undecodable_reason(id: &ChildId, kind: &str, problem: &str) -> SmolStr {
-        let beginning = format_smolstr!("{UNDECODABLE}{kind}`: {problem}");
-        let ending = unhandled_by(id);
+        unhandled_reason(id, &format_smolstr!("{UNDECODABLE}{kind}`: {problem}"))
+    }
 
-        // The core would cut the ending off a longer reason.
-        let room = beginning.floor_char_boundary(MAX_ERROR_LEN - ending.len());
-        format_smolstr!("{}{ending}", &beginning[..room])
+    /// Whether the call has timed out while the child's state waited for an instance that can begin to serve. The
+    /// message was not handled, so it may be sent again later. The error's text names the cause.
+    #[must_use]
+    pub fn is_not_serving(&self) -> bool {
+        let Self::Failed(id, reason) = self else { return false };
+        reason.starts_with(NOT_SERVING) && reason.ends_with(unhandled_by(id).as_str())
+    }
+
+    pub(crate) fn not_serving(id: &ChildId, holder: &NodeId, cause: &str) -> Self {
+        Self::Failed(id.clone(), unhandled_reason(id, &format_smolstr!("{NOT_SERVING}{holder}`: {cause}")))
     }
 }
+
+fn unhandled_reason(id: &ChildId, beginning: &str) -> SmolStr {
+    let ending = unhandled_by(id);
+
+    // The core would cut the ending off a longer reason.
+    let room = beginning.floor_char_boundary(MAX_ERROR_LEN - ending.len());
+    format_smolstr!("{}{ending}", &beginning[..room])
+}
+
+const NOT_SERVING: &str = "its state waits on node `";
 
 /// Begins the reason for an undecodable message. Nodes of different releases compare this text, so it never changes.
 const UNDECODABLE: &str = "the message does not fit kind `";

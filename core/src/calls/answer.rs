@@ -4,11 +4,8 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
-use smol_str::{SmolStr, format_smolstr};
-
 use super::{Calls, Routes};
 use crate::driver::{CallKey, DropCause};
-use crate::id::NodeId;
 use crate::id::{ChildId, Member};
 use crate::migration::STATE_WAITS;
 use crate::peers::Topology;
@@ -94,10 +91,8 @@ impl Calls {
             let Some(&(_, number)) = self.deadlines.first().filter(|(at, _)| *at <= now) else { break };
 
             let unsent = self.open.get(&number).filter(|call| self.is_waiting(&call.key, number));
-            match unsent.map(|call| (call, cause_of_wait(routes, &call.key))) {
-                Some((call, Some(cause))) => {
-                    self.answer(step, number, Err(CallError::NotServing(call.key.id.clone(), cause)));
-                }
+            match unsent.map(|call| (call, error_of_wait(routes, &call.key))) {
+                Some((_, Some(error))) => self.answer(step, number, Err(error)),
                 // A sender that waits for room learns for certain that its message was not handled.
                 Some((call, None)) if call.options.waits_for_room => self.fail(step, number, CallError::Overloaded),
                 _ => self.fail(step, number, CallError::Timeout),
@@ -113,18 +108,17 @@ impl Calls {
 }
 
 /// Why no instance takes the child's messages, if its state waits for one.
-fn cause_of_wait(&Routes { site, placement, .. }: &Routes<'_>, key: &Key) -> Option<SmolStr> {
+fn error_of_wait(&Routes { site, placement, .. }: &Routes<'_>, key: &Key) -> Option<CallError> {
     let rows = || site.registry.peer_rows(key).chain(site.registry.own_row(key));
-    let describe = |node: &NodeId, reason: &str| format_smolstr!("its state waits on node `{node}`: {reason}");
 
     // The row shows a kept state only between two tries.
     if let Some((node, reason)) = site.supervisor.last_failure(key)
         && let Some(reason) = reason.strip_prefix(STATE_WAITS)
         && rows().any(|row| site.registry.node_of(row) == node && row.state != RowState::Running)
     {
-        return Some(describe(node, reason));
+        return Some(CallError::not_serving(&key.id, node, reason));
     }
 
     let kept = rows().find(|row| row.state == RowState::Kept)?;
-    Some(describe(site.registry.node_of(kept), &placement.hold_up(site, key)?))
+    Some(CallError::not_serving(&key.id, site.registry.node_of(kept), &placement.hold_up(site, key)?))
 }

@@ -273,7 +273,11 @@ impl Placement {
         barred: &Owners<'a>,
         claims: &[Claim<'a>],
     ) -> Owners<'a> {
-        let Some(spec) = subject.spec.filter(|_| !barred.is_empty()) else { return Owners::new() };
+        if barred.is_empty() {
+            return Owners::new();
+        }
+
+        let Some(spec) = subject.spec else { return Owners::new() };
         let key = Key::new(&spec.id);
         let is_temporary =
             |node: &&NodeId| self.refuses_for_now(site, node, &key) && !site.view.is_cordoned_for(node, subject);

@@ -70,7 +70,11 @@ impl Placement {
 
     /// The node that takes the child in place of an owner that has failed on its kind.
     pub(crate) fn stand_in(&self, site: &Site, key: &Key) -> Option<NodeId> {
-        let record = site.registry.record(key).filter(|_| self.refusals.has_failures())?;
+        if !self.refusals.has_failures() {
+            return None;
+        }
+
+        let record = site.registry.record(key)?;
         let wanted = self.target_inputs(site, &record.placement_subject(key)?, &site.claims(record));
         wanted.stand_ins.first().map(|node| (*node).clone())
     }
@@ -78,7 +82,11 @@ impl Placement {
     /// The trouble that keeps a child's state from its next instance: all takers refuse the child, or its taker has
     /// trouble with the whole kind.
     pub(crate) fn hold_up(&self, site: &Site, key: &Key) -> Option<SmolStr> {
-        let record = site.registry.record(key).filter(|_| self.refusals.has_failures())?;
+        if !self.refusals.has_failures() {
+            return None;
+        }
+
+        let record = site.registry.record(key)?;
         let subject = record.placement_subject(key)?;
         let claims = site.claims(record);
         let wanted = self.target_inputs(site, &subject, &claims);

@@ -187,7 +187,10 @@ impl World {
     }
 
     pub(super) fn install_deployed_release(&mut self, host: HostId, options: &mut HubOptions) {
-        let Some(outage) = self.callbacks.outage.as_ref().filter(|_| self.callbacks.deploys_new_release) else {
+        if !self.callbacks.deploys_new_release {
+            return;
+        }
+        let Some(outage) = self.callbacks.outage.as_ref() else {
             return;
         };
 

@@ -65,7 +65,11 @@ impl Node {
 
     /// The source whose commit this standby would accept now. It accepts none while it sees a third copy.
     pub(crate) fn accepts_commit(&self, child: usize) -> Option<Partner> {
-        let source = self.instances[child].source.filter(|_| !self.is_beginning(child))?;
+        if self.is_beginning(child) {
+            return None;
+        }
+
+        let source = self.instances[child].source?;
         let is_source = |node: usize| node == source.node && self.partner(child, source).is_some();
         self.claims(child)
             .all(|(node, claim)| matches!(claim.phase, Phase::Standby | Phase::Kept) || is_source(node))

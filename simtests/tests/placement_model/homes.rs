@@ -73,7 +73,9 @@ impl Node {
         let holder = claims
             .iter()
             .find(|(_, claim)| claim.has_state() || claim.phase == Phase::Inheriting);
-        if let Some((holder, _)) = holder.filter(|_| targets.iter().any(|target| self.reports[*target].refuses)) {
+        if let Some((holder, _)) = holder
+            && targets.iter().any(|target| self.reports[*target].refuses)
+        {
             targets = vec![*holder];
         }
 

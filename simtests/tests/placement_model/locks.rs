@@ -42,7 +42,9 @@ impl Histories {
 
         let standby = before.own().claims[0].filter(|claim| claim.phase == Phase::Standby);
         let has_state = after.own().claims[0].is_some_and(|claim| claim.has_state()) || after.instances[0].keeps_state;
-        if let Some(standby) = standby.filter(|_| has_state) {
+        if let Some(standby) = standby
+            && has_state
+        {
             self.delivered[at] = Some(Partner { node: at, boot: after.boot, sequence: standby.sequence });
         }
     }

@@ -341,9 +341,9 @@ where
     async fn end(&mut self, cause: &StopCause, ctx: &mut Context<Self>) {
         // An order to stop that arrived during the first `begin_serving` has aborted the move after all.
         let now = self.sender.record.now();
-        let is_told = matches!(cause, StopCause::Told(_));
+        let is_ordered = matches!(cause, StopCause::Told(_));
         let has_moved = self.sender.record.lock().history.is_successor(self.instance);
-        if is_told && has_moved && self.last_occasion() == Some(Occasion::Serve) {
+        if is_ordered && has_moved && self.last_occasion() == Some(Occasion::Serve) {
             self.change(|it| _ = it.serves_since.take_if(|since| now < *since + AT_ONCE));
         }
 

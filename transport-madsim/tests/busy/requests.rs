@@ -86,7 +86,7 @@ impl Sender {
                 // The checks reject an answer of this sort to a message that was handled.
                 Ok(reply) => Answer::Failed { text: format!("the reply is {reply:?}"), may_have_been_handled: false },
                 Err(CallError::Refused(CallRefusal::Timeout(_))) => Answer::TimedOut,
-                Err(CallError::Refused(CallRefusal::NotServing(..))) => Answer::StateWaits,
+                Err(error) if error.is_not_serving() => Answer::StateWaits,
                 Err(CallError::Refused(CallRefusal::Overloaded(_))) => Answer::Overloaded,
                 Err(CallError::Refused(CallRefusal::UnknownHub(_)) | CallError::Closed(_)) => Answer::Closed,
                 Err(CallError::SelfCall(_)) => Answer::SelfWait,

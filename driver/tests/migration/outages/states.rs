@@ -1,7 +1,6 @@
 //! A callback that fails in a move costs no state.
 
 use driver::core::config::Partition;
-use driver::core::request::CallError as Refusal;
 use driver::core::spec::Restart;
 use driver::leaving::leave_without_signals;
 
@@ -183,7 +182,7 @@ async fn callers_learn_why_a_state_waits_and_an_operator_can_drop_it() {
                 .call(0)
                 .await
                 .unwrap_err();
-            assert!(matches!(error, driver::CallError::Refused(Refusal::NotServing(..))), "{error}");
+            assert!(error.is_not_serving(), "{error}");
             assert!(error.to_string().contains("waits on node `n1`: panicked: the database is away"), "{error}");
             assert!(!error.may_have_been_handled());
         }

@@ -262,7 +262,9 @@ impl Run {
 
         let old = promises.hosts.iter().copied().find(|host| !restarted.contains(host));
         random.shuffle(&mut restarted);
-        if let Some(old) = old.filter(|_| random.chance(percent(30))) {
+        if let Some(old) = old
+            && random.chance(percent(30))
+        {
             self.world.count("old_node_restarts_beside_bad_release");
             restarted.insert(0, old);
         }

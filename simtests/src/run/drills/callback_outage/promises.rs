@@ -118,7 +118,11 @@ impl Promises {
 
     /// Whether the ring puts a child on this host, if the ring alone decides about that child.
     fn belongs_on(&self, id: &ChildId, host: HostId) -> Option<bool> {
-        let ring = self.ring.as_ref().filter(|_| self.started.contains(id) && !self.has_pins)?;
+        if self.has_pins || !self.started.contains(id) {
+            return None;
+        }
+
+        let ring = self.ring.as_ref()?;
         Some(ring.owner(stable_hash(id.as_str().as_bytes())) == Some(&node_name(host)))
     }
 }
@@ -145,7 +149,10 @@ impl Run {
 
     /// A child whose move fails goes on where it was. So calls the children that can still come up there.
     pub(super) fn call_unaffected(&mut self, promises: &mut Promises) -> Option<()> {
-        let Some(outage) = self.world.ongoing_outage().filter(|_| self.has_stand_ins()) else {
+        if !self.has_stand_ins() {
+            return self.ok_so_far();
+        }
+        let Some(outage) = self.world.ongoing_outage() else {
             return self.ok_so_far();
         };
 
@@ -159,8 +166,9 @@ impl Run {
         }
 
         let goes_on = |id: &&ChildId| {
-            let host = self.world.last_host_of(id).filter(|_| !promises.children[*id].was_stranded);
-            host.is_some_and(|host| needs_no_callback || !self.world.is_struck(host, id))
+            let host = self.world.last_host_of(id);
+            !promises.children[*id].was_stranded
+                && host.is_some_and(|host| needs_no_callback || !self.world.is_struck(host, id))
         };
         let unaffected = promises.children().filter(goes_on).cloned().collect();
         self.call(promises, unaffected, GOES_ON)
@@ -395,8 +403,10 @@ impl Run {
         probes.falsely_ready_since = evidence.is_some().then(|| probes.falsely_ready_since.unwrap_or(now));
         let problem = if probes.is_established && is_doubted {
             Some(format!("it has been ready for a minute, and is now {:?}", hub.readiness()))
+        } else if probes.falsely_ready_since.is_some_and(|since| since + READINESS_LAG < now) {
+            evidence
         } else {
-            evidence.filter(|_| probes.falsely_ready_since.is_some_and(|since| since + READINESS_LAG < now))
+            None
         };
 
         if is_doubted {
