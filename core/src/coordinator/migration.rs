@@ -177,15 +177,6 @@ impl Hub {
         step.queue_reconcile(key);
     }
 
-    /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
-    pub(super) fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if sabotaged!(self, KeepStandby) {
-            return;
-        }
-        self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF);
-        self.stop_instance(step, key, sequence, StopReason::NotNeeded);
-    }
-
     /// Answers the members' requests for this node's history, once all members have confirmed the current view. From
     /// then on, this node knows which instances and states those members have before it starts any child.
     pub(super) fn report_history(&mut self, step: &mut Step<'_>) {

@@ -8,7 +8,7 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::coordinator::Hub;
 use crate::driver::{Effect, StopReason};
 use crate::id::ChildId;
-use crate::migration::{Beginning, STATE_WAITS, emit_serve};
+use crate::migration::{Beginning, RETRY_BACKOFF, STATE_WAITS, emit_serve};
 use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::steering::SteerError;
@@ -123,6 +123,15 @@ impl Hub {
         self.trials.instance_serves(step.now, key, sequence);
         self.child_is_up(step, key, &row);
         step.queue_reconcile(key);
+    }
+
+    /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
+    pub(super) fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        if sabotaged!(self, KeepStandby) {
+            return;
+        }
+        self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF);
+        self.stop_instance(step, key, sequence, StopReason::NotNeeded);
     }
 
     /// Aborts the move of a frozen copy, and lets the copy begin to serve again.
