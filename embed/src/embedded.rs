@@ -192,10 +192,6 @@ impl<C> Embedded<C> {
     fn end_calls(&mut self, rest: &mut Vec<Effect>) {
         rest.retain(|effect| match effect {
             Effect::Reply { id, reply: Reply::Call(_) } => self.calls.remove(id).is_some() || self.left_at.is_none(),
-            Effect::Reply { id, reply: Reply::GetOrStart(_) } => {
-                self.calls.remove(id);
-                true
-            }
             _ => true,
         });
 
@@ -374,13 +370,16 @@ impl<C> Embedded<C> {
     /// removal of an [idle](Children::idle_timeout) child goes to a new child. The message is handled at most once,
     /// and later messages may overtake it.
     ///
-    /// The answer is a [`Reply::Call`], or a [`Reply::GetOrStart`] with the reason why the child could not be started.
+    /// The answer is always a [`Reply::Call`]. A child that fails to start, or has another kind, gives
+    /// [`CallError::Failed`] with the reason. A child that does not come up in time gives [`CallError::NotFound`].
     pub fn call_or_start(&mut self, spec: ChildSpec, message: impl Into<Bytes>, timeout: Duration) -> RequestId {
         let id = self.request(Request::GetOrStart { hub: self.hub.clone(), spec: spec.clone(), timeout });
         self.calls.insert(id, spec.id.clone());
-        let is_refused = matches!(self.refused.last(), Some(Effect::Reply { id: last, .. }) if *last == id);
-        if !is_refused {
-            self.resends.add(id, spec, message.into());
+        match self.refused.last_mut() {
+            Some(Effect::Reply { id: last, reply }) if *last == id => {
+                *reply = Reply::Call(Err(CallError::Overloaded(spec.id)));
+            }
+            _ => self.resends.add(id, spec, message.into()),
         }
         id
     }

@@ -8,9 +8,10 @@ use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::host::resend::Attempts;
-use process_hub_core::id::{HubId, RequestId};
-use process_hub_core::request::{CallError, Target};
+use process_hub_core::id::{ChildId, HubId, RequestId};
+use process_hub_core::request::{CallError, GetOrStartError, Target};
 use process_hub_core::spec::ChildSpec;
+use smol_str::format_smolstr;
 
 pub(crate) struct Resends {
     hub: HubId,
@@ -86,6 +87,7 @@ impl Resends {
                 self.due.insert((now, id));
                 return None;
             }
+            Reply::GetOrStart(Err(error)) => Reply::Call(Err(call_error(call.spec.id.clone(), error))),
             Reply::Call(Err(CallError::NotFound(_))) if has_room && !call.is_cancelled => {
                 call.attempts.note_duration(now.since(call.sent_at));
                 if let Some(pause) = call.attempts.next_pause(now, call.deadline.unwrap_or(now)) {
@@ -130,6 +132,19 @@ impl Resends {
     }
 }
 
+/// The error of a call whose child could not be started.
+fn call_error(child: ChildId, error: GetOrStartError) -> CallError {
+    match error {
+        GetOrStartError::UnknownHub(hub) => CallError::UnknownHub(hub),
+        GetOrStartError::Locked(hub) => CallError::Locked(hub),
+        GetOrStartError::Overloaded(_) => CallError::Overloaded(child),
+        // A call's own `Timeout` would say that the child may have handled the message.
+        GetOrStartError::Timeout(_) => CallError::NotFound(child),
+        // Only this variant has room for the reason.
+        other => CallError::Failed(child, format_smolstr!("{other}")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use core::time::Duration;
@@ -164,6 +179,17 @@ mod tests {
         resends.note(Time::ZERO, &Input::Cancel { hub: resends.hub.clone(), id: ID });
         assert!(matches!(resends.next_input(Time::ZERO), Some(Input::Request { request: Request::Call { .. }, .. })));
         assert!(resends.apply(Time::ZERO, missed, false).is_some());
+    }
+
+    #[test]
+    fn a_start_that_may_succeed_later_leaves_the_message_safe_to_send_again() {
+        let hub = HubId::new("h").unwrap();
+        let child = ChildId::new("c").unwrap();
+        for error in
+            [GetOrStartError::Locked(hub), GetOrStartError::Overloaded(1), GetOrStartError::Timeout(child.clone())]
+        {
+            assert!(!call_error(child.clone(), error).may_have_been_handled());
+        }
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::config::limits;
 use process_hub_core::driver::Reply;
-use process_hub_core::request::{CallError, GetOrStartError};
+use process_hub_core::request::CallError;
 use process_hub_core::spec::ChildSpec;
 
 use crate::net::{Cluster, NODES};
@@ -78,10 +78,7 @@ fn requests_beyond_the_limit_are_refused_by_the_next_pump() {
     cluster.nodes[0].call_or_start(child.clone(), "x", TIMEOUT);
     cluster.run(Duration::from_millis(1));
 
-    let refusals = [
-        Reply::Call(Err(CallError::Overloaded(child.id))),
-        Reply::GetOrStart(Err(GetOrStartError::Overloaded(limits::OPEN_REQUESTS))),
-    ];
-    assert_eq!(cluster.replies[..2], refusals);
+    let refusal = Reply::Call(Err(CallError::Overloaded(child.id)));
+    assert_eq!(cluster.replies[..2], [refusal.clone(), refusal]);
     assert!(cluster.most_replies <= 2 + 1_024);
 }

@@ -149,7 +149,7 @@ fn calls_fail_once_when_the_last_node_leaves() {
     assert!(game.0.has_left());
 
     // No successor can come, so neither waits for one.
-    let [plain, (second, Reply::GetOrStart(Err(why)))] = &answers[..] else { panic!("{answers:?}") };
+    let [plain, (second, Reply::Call(Err(why)))] = &answers[..] else { panic!("{answers:?}") };
     assert_eq!((plain, *second), (&(call, Reply::Call(Err(CallError::NotFound(id("a"))))), guarded));
     assert!(why.to_string().contains("no other takes children"), "{why}");
 }
@@ -240,7 +240,7 @@ fn failed_start_reaches_the_caller_with_its_cause() {
     game.0.call_or_start(spec, "x", MINUTE);
 
     let answers = Vec::from_iter((0..10).flat_map(|_| game.pump()));
-    let [(_, Reply::GetOrStart(Err(why)))] = &answers[..] else { panic!("{answers:?}") };
+    let [(_, Reply::Call(Err(why)))] = &answers[..] else { panic!("{answers:?}") };
     assert!(why.to_string().contains("cannot count: unexpected arguments"), "{why}");
 }
 
