@@ -39,6 +39,8 @@ mod rest;
 pub mod shrink;
 mod starts;
 mod states;
+#[doc(hidden)]
+pub mod story;
 
 pub use check::{Check, Violation};
 pub use checker::Checker;

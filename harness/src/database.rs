@@ -72,7 +72,12 @@ impl Database {
         let stored = lock(&self.world.database_rows).get(key).cloned();
         let accepted = condition(stored);
         if accepted {
-            self.log(|who| Event::Note(format!("{who} writes \"{key}\" to the database: {}.", format_value(&value))));
+            self.log(|who| {
+                Event::Custom(
+                    LineKind::Write,
+                    format!("{who} writes \"{key}\" to the database: {}.", format_value(&value)),
+                )
+            });
             lock(&self.world.database_rows).insert(key.to_owned(), value);
         } else {
             self.log(|who| Event::Note(format!("{who} cannot write \"{key}\" to the database: its condition fails.")));

@@ -98,7 +98,7 @@ impl World<'_> {
             }
             Kind::Drain => {
                 for (act, verb) in [(Steer::Drain { deadline: TIMEOUT }, "drains"), (Steer::Undrain, "undrains")] {
-                    self.probes.add_line(format_args!("An operator {verb} {name}"));
+                    self.probes.add_fault(format_args!("An operator {verb} {name}"));
                     self.hurry_callers();
                     self.ask(node, Request::Steer { hub: hub.clone(), act }, OpenRequest::Other);
                     self.run(span(500))?;
@@ -106,14 +106,14 @@ impl World<'_> {
             }
             Kind::Restart => self.restart(node, span(2_000))?,
             Kind::Stranger => {
-                self.probes.add_line(format_args!("A stranger connects to {name}"));
+                self.probes.add_fault(format_args!("A stranger connects to {name}"));
                 let garbage = (0..self.rng.random_range(0..300)).map(|_| self.rng.random());
                 let bytes = u32::from(amount).to_be_bytes().into_iter().chain(garbage).collect();
                 self.net.connect_stranger(self.probes.now, node, bytes);
             }
             Kind::Crash => {
                 self.monitor((node + 1) % self.hosts.len(), child);
-                self.probes.add_line(format_args!("{name} crashes"));
+                self.probes.add_fault(format_args!("{name} crashes"));
                 self.kill(node);
                 if ends_a_loop {
                     // The quorum needs the other node, so its leave is refused.
@@ -128,12 +128,12 @@ impl World<'_> {
                 }
             }
             Kind::Break => {
-                self.probes.add_line(format_args!("The connections of {name} break"));
+                self.probes.add_fault(format_args!("The connections of {name} break"));
                 self.probes.checker.link_broke();
                 self.net.break_all(self.probes.now, node);
             }
             Kind::Cut => {
-                self.probes.add_line(format_args!("{name} is cut off for {:?}", span(15_000)));
+                self.probes.add_fault(format_args!("{name} is cut off for {:?}", span(15_000)));
                 self.net.isolated_node = Some(node);
                 self.run(span(15_000))?;
                 if ends_a_loop {
@@ -148,7 +148,7 @@ impl World<'_> {
                 }
             }
             Kind::Pause => {
-                self.probes.add_line(format_args!("{name} stalls for {:?}", span(800)));
+                self.probes.add_fault(format_args!("{name} stalls for {:?}", span(800)));
                 if let Some(process) = &mut self.hosts[node].process {
                     process.runs_from = self.probes.now + span(800);
                 }
@@ -202,7 +202,7 @@ impl World<'_> {
         let owner = self.hub(node).and_then(|hub| hub.owner(&id));
         let mut others = self.hosts.iter().map(|host| &host.name).filter(|name| Some(*name) != owner);
         let Some(to) = others.nth(choice).cloned() else { return };
-        self.probes.add_line(format_args!("An operator moves {id} to {to}"));
+        self.probes.add_fault(format_args!("An operator moves {id} to {to}"));
         self.ask(node, Request::Steer { hub, act: Steer::Migrate { id, to, timeout: TIMEOUT } }, OpenRequest::Other);
     }
 
@@ -212,7 +212,7 @@ impl World<'_> {
             process.is_leaving = true;
         }
 
-        self.probes.add_line(format_args!("{} begins to leave", NAMES[node]));
+        self.probes.add_fault(format_args!("{} begins to leave", NAMES[node]));
         self.hurry_callers();
         self.signal(node, |user| user.terminate())
     }
@@ -273,7 +273,7 @@ impl World<'_> {
             storage.fails = fails;
             let verb = if fails { "fails" } else { "hangs" };
             self.probes
-                .add_line(format_args!("The disk of {} {verb} for {span:?}", NAMES[node]));
+                .add_fault(format_args!("The disk of {} {verb} for {span:?}", NAMES[node]));
         }
     }
 
@@ -303,7 +303,7 @@ impl World<'_> {
             self.run(Duration::from_micros(100))?;
         }
 
-        self.probes.add_line("n2 has met n1, and is cut off");
+        self.probes.add_fault("n2 has met n1, and is cut off");
         self.net.isolated_node = Some(1);
         self.run(TIMEOUT * 2)?;
         self.net.isolated_node = None;
@@ -330,7 +330,7 @@ impl World<'_> {
             .unwrap_or_default();
 
         self.run(healed.since(self.probes.now) + millis(3_000))?;
-        self.probes.add_line("All nodes lose power");
+        self.probes.add_fault("All nodes lose power");
         for node in 0..self.hosts.len() {
             self.kill(node);
         }

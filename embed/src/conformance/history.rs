@@ -9,16 +9,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::format;
 use std::vec::Vec;
 
+use bytes::Bytes;
 use process_hub_checks::contract::{Faults, Premises};
 use process_hub_checks::{Check, Event, Outcome};
 use process_hub_core::StopReason;
 use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
 use process_hub_core::driver::Belongings;
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
-use process_hub_core::request::CallError;
+use process_hub_core::request::{CallError, GetOrStartError};
 use process_hub_core::spec::Role;
 use smol_str::SmolStr;
 
+use super::story::Action;
 use super::{Probes, Rule};
 
 /// The checks that judge a user's loop. The others need numbered starts, or would forbid a call to fail.
@@ -54,10 +56,12 @@ pub(super) enum Fact {
     Accepted(u64),
     Replied(u64),
     Failed(u64, CallError),
+    /// The get-or-start before a call has failed.
+    NotStarted(GetOrStartError),
     Began(Pid),
     StartFailed(Pid, SmolStr),
     Serves(Pid, Role, Token),
-    Handled(Pid, u64),
+    Handled(Pid, u64, Bytes),
     Frozen(Pid),
     /// An empty state has no hash.
     Saved(Pid, Option<u64>),
@@ -141,28 +145,25 @@ impl Probes {
             Fact::Accepted(operation) => self.record(id, Event::Accepted { operation }),
             Fact::Replied(operation) => self.record(id, Event::Replied { operation, to: operation }),
             Fact::Failed(operation, error) => {
-                self.add_line(format_args!("A call through {node} fails: {error}"));
+                self.narrate_failed_call(id, node, &error);
                 self.record(id, Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() });
             }
+            Fact::NotStarted(error) => self.narrate_failed_call(id, node, error),
             Fact::Began(pid) => self.began(id, &pid),
             // A start may fail on purpose, for example for the bad arguments of an outside caller.
             Fact::StartFailed(pid, error) => {
-                self.add_line(format_args!("{id} on {node} fails to start: {error}"));
+                self.narrate(id, node, Action::FailsToStart(&error));
                 self.end_first_start(node, id);
                 self.record(id, Event::Ended { instance: &pid, by_itself: true });
             }
             Fact::Serves(pid, role, token) => {
-                if self.child(id).frozen.remove(&pid) {
-                    self.aborted_moves += 1;
-                    self.add_line(format_args!("{id} on {node} serves again: its move is aborted"));
-                } else {
-                    self.add_line(format_args!("{id} on {node} serves"));
-                }
+                let was_frozen = self.child(id).frozen.remove(&pid);
+                self.narrate(id, node, if was_frozen { Action::Resumes } else { Action::Serves });
                 self.record(id, Event::Serves { instance: &pid, role, token: &token });
                 self.record(id, Event::Started { node, start: FIRST_START, outcome: Outcome::Succeeded });
             }
-            Fact::Handled(pid, operation) => {
-                self.add_handling(id, node, format_args!("message {operation}"));
+            Fact::Handled(pid, operation, message) => {
+                self.narrate(id, node, Action::Handles(&message));
                 self.record(id, Event::Handled { instance: &pid, operation });
                 self.child(id).states.entry(pid).or_default().push(operation);
             }
@@ -170,7 +171,7 @@ impl Probes {
                 self.record(id, Event::Frozen { instance: &pid });
                 self.child(id).frozen.insert(pid);
             }
-            Fact::SnapshotLost => self.add_line(format_args!("{id} on {node} saves a state, which the test loses")),
+            Fact::SnapshotLost => self.narrate(id, node, Action::FailsByFault("hand its saved state over")),
             Fact::Saved(pid, snapshot) => self.saved(id, &pid, snapshot),
             Fact::Loaded(pid, snapshot) => self.loaded(id, pid, snapshot),
             Fact::ChildFailed(method, error) => {
@@ -179,7 +180,7 @@ impl Probes {
             }
             Fact::Ended(pid, why) => self.ended(id, &pid, why),
             Fact::Abandoned(pid) => {
-                self.add_line(format_args!("{id} on {node} still runs at the deadline of the leave"));
+                self.narrate(id, node, Action::IsAbandoned);
                 self.record(id, Event::Ended { instance: &pid, by_itself: false });
             }
         }
@@ -200,7 +201,7 @@ impl Probes {
         child.later_start = child.later_start.map(|last| last + 1);
         let start = child.later_start.unwrap_or(FIRST_START);
 
-        self.add_line(format_args!("{id} on {} starts", pid.node));
+        self.narrate(id, &pid.node, Action::Starts);
         self.record(id, Event::Began { instance: pid, start });
     }
 
@@ -211,22 +212,19 @@ impl Probes {
         let state = child.states.get(pid).cloned().unwrap_or_default();
         let messages = state.len();
         child.snapshots.insert(snapshot, state);
-        self.add_line(format_args!("{id} on {} saves a state of {messages} messages", pid.node));
+        self.narrate(id, &pid.node, Action::Saves(messages));
     }
 
     fn loaded(&mut self, id: &ChildId, pid: Pid, snapshot: u64) {
         let state = self.child(id).snapshots.get(&snapshot).cloned().unwrap_or_default();
-        self.add_line(format_args!("{id} on {} loads a state of {} messages", pid.node, state.len()));
+        self.narrate(id, &pid.node, Action::Loads(state.len()));
         self.record(id, Event::Adopted { instance: &pid, state: &state });
         self.child(id).states.insert(pid, state);
     }
 
     fn ended(&mut self, id: &ChildId, pid: &Pid, why: Option<StopReason>) {
         let node = &pid.node;
-        match why {
-            Some(why) => self.add_line(format_args!("{id} on {node} stops ({why:?})")),
-            None => self.add_line(format_args!("{id} on {node} is ended by the loop")),
-        }
+        self.narrate(id, node, why.map_or(Action::IsEndedByLoop, Action::Stops));
 
         if matches!(why, None | Some(StopReason::Stopped | StopReason::RolledBack | StopReason::Leaving)) {
             self.end_first_start(node, id);

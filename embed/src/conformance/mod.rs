@@ -29,6 +29,7 @@ mod recorder;
 mod scenario;
 mod server;
 mod sockets;
+mod story;
 mod summary;
 mod tap;
 mod world;
@@ -311,7 +312,10 @@ impl Conformance {
         summary.add_run(&world.probes, subject);
 
         let case = Case { seed: case.seed, acts: case.acts[..begun].to_vec() };
-        outcome.map_err(|broken| Failure::new(broken, &case, world.probes.story.drain(..).collect()))
+        outcome.map_err(|broken| {
+            let story = world.probes.story.excerpt(&broken.1);
+            Failure::new(broken, &case, story)
+        })
     }
 }
 

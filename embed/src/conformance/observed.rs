@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::format;
 use std::rc::Rc;
-use std::string::{String, ToString};
+use std::string::ToString;
 use std::sync::Arc;
 use std::vec::Vec;
 
@@ -21,11 +21,9 @@ use process_hub_core::{StopReason, Time};
 
 use super::probes::{number, start_of};
 use super::scenario::ChildOf;
+use super::story::Action;
 use super::{Probe, Probes, Rule, Scenario};
 use crate::{BoxError, Children, Instance, WatchChanges};
-
-/// How many bytes of a message a story shows.
-const MAX_SHOWN_BYTES: usize = 60;
 
 /// The values that all nodes of one run share.
 pub(super) struct Shared<S: Scenario> {
@@ -65,11 +63,6 @@ pub(super) fn split(bytes: &[u8]) -> (&[u8], &[u8]) {
     bytes.split_at(bytes.len().min(size_of::<u64>()))
 }
 
-pub(super) fn show(message: &[u8]) -> String {
-    let (shown, rest) = message.split_at(message.len().min(MAX_SHOWN_BYTES));
-    format!("`{}{}`", shown.escape_ascii(), if rest.is_empty() { "" } else { "..." })
-}
-
 impl Probes {
     pub(super) fn blame(&mut self, rule: Rule, instance: &Instance, text: impl Display) {
         self.broken
@@ -101,8 +94,7 @@ impl<S: Scenario> Children for Observed<'_, S> {
 
     fn watch_ended(&mut self, pair: &mut Pair<S>, id: ChildId, reason: EndReason) {
         let Instance { spec, pid, .. } = &pair.instance;
-        self.probes
-            .add_line(format_args!("{} on {} learns of the end of {id} ({reason:?})", spec.id, pid.node));
+        self.probes.narrate(&spec.id, &pid.node, Action::LearnsOfEnd(&id, &reason));
         self.children.watch_ended(&mut pair.child, id, reason);
     }
 
@@ -152,7 +144,7 @@ impl<S: Scenario> Children for Observed<'_, S> {
     fn handle(&mut self, pair: &mut Pair<S>, message: &[u8]) -> Result<Vec<u8>, BoxError> {
         let (operation, message) = split(message);
         self.probes
-            .add_handling(&pair.instance.spec.id, &pair.instance.pid.node, show(message));
+            .narrate(&pair.instance.spec.id, &pair.instance.pid.node, Action::Handles(message));
         pair.used_at = self.probes.now;
 
         let mut reply = self.probes.handle(&mut pair.probe, operation)?;

@@ -1,14 +1,13 @@
 //! The children of the test, which record all that happens to them.
 
-use core::fmt::Display;
-use std::collections::{BTreeMap, VecDeque};
-use std::string::{String, ToString};
+use std::collections::BTreeMap;
+use std::string::ToString;
 use std::vec::Vec;
 use std::{format, vec};
 
 use process_hub_checks::contract::{Faults, Premises};
 use process_hub_checks::{Checker, Event};
-use process_hub_core::id::{ChildId, NodeId, Pid};
+use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{StopReason, Time};
 
@@ -16,10 +15,8 @@ use super::Rule;
 use super::case::CHILD_NAMES;
 use super::failure::BrokenRule;
 use super::history::History;
+use super::story::{Action, Story};
 use crate::{BoxError, Children, Instance, WatchChanges};
-
-/// How many of the last lines a story keeps.
-const MAX_STORY_LINES: usize = 60;
 
 /// One of the test's children. Its state is the list of the messages that it has handled.
 #[derive(Debug)]
@@ -45,7 +42,7 @@ pub struct Probes {
     pub(super) planned_messages: u64,
     /// How many instances have served again after they had saved their state.
     pub(super) aborted_moves: u64,
-    pub(super) story: VecDeque<String>,
+    pub(super) story: Story,
     /// The first rule that was broken.
     pub(super) broken: Option<BrokenRule>,
     pub(super) stages: BTreeMap<Pid, Stage>,
@@ -102,7 +99,7 @@ impl Probes {
             moved_states: 0,
             planned_messages: 0,
             aborted_moves: 0,
-            story: VecDeque::new(),
+            story: Story::default(),
             broken: None,
             stages: BTreeMap::new(),
             busy_until: Time::ZERO,
@@ -117,33 +114,14 @@ impl Probes {
         self.checker.keep_only(&self.premises.checks());
     }
 
-    /// Adds a line to the story. The story ends at the first broken rule, so that it keeps the lines that led there.
-    pub(super) fn add_line(&mut self, line: impl Display) {
-        if self.broken.is_none() {
-            self.story.drain(..self.story.len().saturating_sub(MAX_STORY_LINES - 1));
-            let millis = self.now.0 / 1_000;
-            self.story
-                .push_back(format!("{:4}.{:03} s  {line}.", millis / 1_000, millis % 1_000));
-        }
-    }
-
-    /// Only a child's last message stays in the story, so that traffic does not crowd out the faults.
-    pub(super) fn add_handling(&mut self, id: &ChildId, node: &NodeId, message: impl Display) {
-        let action = format!("{id} on {node} handles");
-        if self.broken.is_none() {
-            self.story.retain(|line| !line.contains(&action));
-        }
-        self.add_line(format_args!("{action} {message}"));
-    }
-
     pub(super) fn record(&mut self, child: &ChildId, event: Event<'_>) {
         if let Err(violation) = self.checker.record(child, event) {
             self.broken.get_or_insert((Rule::Check(violation.check), violation.to_string()));
         }
     }
 
-    fn log_action(&mut self, probe: &Probe, action: impl Display) {
-        self.add_line(format_args!("{} on {} {action}", probe.id, probe.pid.node));
+    fn log_action(&mut self, probe: &Probe, action: Action<'_>) {
+        self.narrate(&probe.id, &probe.pid.node, action);
     }
 
     /// Fails once if `method` is the `failing_method`.
@@ -153,7 +131,7 @@ impl Probes {
         }
 
         self.failing_method = None;
-        self.log_action(probe, format_args!("fails to {method}, by a fault of the test"));
+        self.log_action(probe, Action::FailsByFault(method));
         Err("the test lets this fail".into())
     }
 }
@@ -170,7 +148,7 @@ impl Children for Probes {
         };
         self.attempt(&probe, "start")?;
 
-        self.log_action(&probe, "starts");
+        self.log_action(&probe, Action::Starts);
         self.stages.insert(pid.clone(), Stage::Standby(None));
         self.record(&spec.id, Event::Began { instance: pid, start: start_of(spec) });
         Ok(probe)
@@ -179,11 +157,7 @@ impl Children for Probes {
     fn serve(&mut self, probe: &mut Probe, Instance { role, token, .. }: &Instance) {
         let previous = self.stages.insert(probe.pid.clone(), Stage::Serving);
         let was_frozen = previous == Some(Stage::Frozen);
-        if was_frozen {
-            self.aborted_moves += 1;
-        }
-
-        self.log_action(probe, if was_frozen { "serves again: its move is aborted" } else { "serves" });
+        self.log_action(probe, if was_frozen { Action::Resumes } else { Action::Serves });
         self.record(&probe.id, Event::Serves { instance: &probe.pid, role: *role, token });
     }
 
@@ -209,7 +183,7 @@ impl Children for Probes {
         self.stages.insert(probe.pid.clone(), Stage::Frozen);
         self.record(&probe.id, Event::Frozen { instance: &probe.pid });
         self.attempt(probe, "save")?;
-        self.log_action(probe, format_args!("saves a state of {} messages", probe.operations.len()));
+        self.log_action(probe, Action::Saves(probe.operations.len()));
 
         let mut words = vec![probe.pid.to_string()];
         words.extend(probe.operations.iter().map(u64::to_string));
@@ -223,13 +197,13 @@ impl Children for Probes {
             probe.operations = operations;
             self.record(&probe.id, Event::Adopted { instance: &probe.pid, state: &probe.operations });
         }
-        self.log_action(probe, format_args!("loads a state of {} messages", probe.operations.len()));
+        self.log_action(probe, Action::Loads(probe.operations.len()));
         Ok(())
     }
 
     fn merge(&mut self, probe: &mut Probe, state: &[u8]) -> Result<(), BoxError> {
         let (from, operations) = decode(state)?;
-        self.log_action(probe, format_args!("merges a state of {} messages", operations.len()));
+        self.log_action(probe, Action::Merges(operations.len()));
         self.record(&probe.id, Event::Merged { instance: &probe.pid, from: &from, state: &operations });
 
         probe.operations.extend(operations);
@@ -239,7 +213,7 @@ impl Children for Probes {
     }
 
     fn stop(&mut self, probe: Probe, why: StopReason) {
-        self.log_action(&probe, format_args!("stops ({why:?})"));
+        self.log_action(&probe, Action::Stops(why));
         self.stages.remove(&probe.pid);
         self.record(&probe.id, Event::Ended { instance: &probe.pid, by_itself: false });
     }

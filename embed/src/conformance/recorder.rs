@@ -7,6 +7,7 @@
 use core::mem;
 use std::collections::{BTreeMap, VecDeque};
 
+use bytes::Bytes;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request, StateUse, Trace, TraceContext};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
@@ -22,9 +23,11 @@ pub(super) struct Recorder {
     pub(super) loses_snapshot: bool,
     /// The child and the number of each unanswered message.
     messages: BTreeMap<RequestId, (ChildId, u64)>,
+    /// The child of each unanswered get-or-start.
+    starts: BTreeMap<RequestId, ChildId>,
     running: BTreeMap<Key, Running>,
-    /// The numbers in each mailbox that is not empty.
-    mailboxes: BTreeMap<Key, VecDeque<u64>>,
+    /// The messages in each mailbox that is not empty, with their numbers.
+    mailboxes: BTreeMap<Key, VecDeque<(u64, Bytes)>>,
     /// The number of the next delivery.
     traced_operation: u64,
     /// The instance that the effect in progress may let begin or serve.
@@ -78,6 +81,9 @@ impl Recorder {
             Request::Cast { hub, to, .. } | Request::TracedCast { hub, to, .. } => (hub, to, false),
             Request::Send { hub, to, options, .. } => (hub, to, options.is_call || options.waits_for_room),
             other => {
+                if let Request::GetOrStart { spec, .. } = other {
+                    self.starts.insert(id, spec.id.clone());
+                }
                 note_starts_and_stops(other, node, facts);
                 return request;
             }
@@ -170,6 +176,10 @@ impl Recorder {
     }
 
     fn answered(&mut self, id: RequestId, reply: &Reply, facts: &mut Facts) {
+        if let (Some(child), Reply::GetOrStart(Err(error))) = (self.starts.remove(&id), reply) {
+            facts.push((child, Fact::NotStarted(error.clone())));
+        }
+
         let Some((child, operation)) = self.messages.remove(&id) else { return };
         let fact = match reply {
             Reply::Call(Ok(_)) => Fact::Replied(operation),
@@ -184,16 +194,16 @@ impl Recorder {
         mem::take(&mut self.traced_operation)
     }
 
-    pub(super) fn delivered(&mut self, key: Key, operation: u64) {
-        self.mailboxes.entry(key).or_default().push_back(operation);
+    pub(super) fn delivered(&mut self, key: Key, operation: u64, message: Bytes) {
+        self.mailboxes.entry(key).or_default().push_back((operation, message));
     }
 
     /// The messages that have left a mailbox while the children ran were handled.
     pub(super) fn children_ran<C>(&mut self, instances: &Instances<C>, facts: &mut Facts) {
         self.mailboxes.retain(|key, operations| {
             let Some((instance, queued)) = instances.mailbox(key) else { return false };
-            for operation in operations.drain(..operations.len().saturating_sub(queued)) {
-                facts.push((instance.spec.id.clone(), Fact::Handled(instance.pid.clone(), operation)));
+            for (operation, message) in operations.drain(..operations.len().saturating_sub(queued)) {
+                facts.push((instance.spec.id.clone(), Fact::Handled(instance.pid.clone(), operation, message)));
             }
             !operations.is_empty()
         });

@@ -14,7 +14,8 @@ use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::request::CallError;
 use process_hub_core::{Node, Time};
 
-use super::observed::{Observed, Pair, Shared, show, split};
+use super::observed::{Observed, Pair, Shared, split};
+use super::story::show;
 use super::{Driver, Probes, Replies, Rule, Scenario};
 use crate::{BoxError, Embedded, Files, Setup, Sockets};
 

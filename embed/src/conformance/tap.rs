@@ -3,6 +3,7 @@
 use core::mem;
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use process_hub_core::Node;
 use process_hub_core::driver::{Belongings, ChildEvent, Effect, Input, Reply, StateUse};
 use process_hub_core::hashing::stable_hash;
@@ -25,8 +26,8 @@ pub(crate) struct Tap {
     /// The belongings of the next state that leaves, and of the next that arrives.
     leaving: Belongings,
     arriving: Belongings,
-    /// The message of the effect in progress, with its mailbox and the length of that mailbox.
-    delivery: Option<(u64, Key, usize)>,
+    /// The number and the message of the effect in progress, with its mailbox and the length of that mailbox.
+    delivery: Option<(u64, Bytes, Key, usize)>,
     /// The test's own open requests, whose replies a user's loop must not see.
     pub(super) requests: BTreeSet<RequestId>,
     pub(super) replies: Replies,
@@ -78,7 +79,9 @@ impl Tap {
                     Some(recorder) => recorder.take_traced_operation(),
                     None => number(split(payload).0),
                 };
-                self.delivery = instances.mailbox(&key).map(|(_, queued)| (operation, key, queued));
+                self.delivery = instances
+                    .mailbox(&key)
+                    .map(|(_, queued)| (operation, payload.clone(), key, queued));
             }
             Effect::Dropped { id, count, .. } => self.facts.push((id.clone(), Fact::Dropped(*count))),
             Effect::Belongings(belongings) => self.arriving = (**belongings).clone(),
@@ -95,12 +98,12 @@ impl Tap {
 
     /// Returns the effect that is left, unless it is the reply to a request of the test.
     pub(crate) fn end_effect<C>(&mut self, effect: Option<Effect>, instances: &Instances<C>) -> Option<Effect> {
-        if let Some((operation, key, before)) = self.delivery.take()
+        if let Some((operation, message, key, before)) = self.delivery.take()
             && let Some((instance, queued)) = instances.mailbox(&key)
         {
             let fact = if queued > before {
                 if let Some(recorder) = &mut self.recorder {
-                    recorder.delivered(key, operation);
+                    recorder.delivered(key, operation, message);
                 }
                 Fact::Delivered(operation)
             } else {

@@ -410,6 +410,7 @@ impl<'a> World<'a> {
                 (child, Event::Accepted { operation })
             }
             (Some(OpenRequest::Message(child, operation)), Reply::Call(Err(error))) => {
+                self.probes.narrate_failed_call(&self.ids[child], node, error);
                 let was_sound = self.probes.broken.is_none();
                 let may_have_been_handled = error.may_have_been_handled();
                 self.probes

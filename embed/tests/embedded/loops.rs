@@ -35,6 +35,8 @@ enum Variant {
     IgnoresOwnTimer,
     IgnoresTimeout,
     AcknowledgesRefusal,
+    /// Every second reading names another kind, and the gateway acknowledges the refusal.
+    MixesKinds,
     ExitsAtOnce,
     IgnoresSignal,
     RepeatsEachCall,
@@ -120,7 +122,9 @@ impl Gateway {
         let mut model = self.meters.model.borrow_mut();
         model.sent += 1;
 
-        let spec = ChildSpec::new(format!("m{meter}").parse().unwrap(), "meter".parse().unwrap(), []);
+        let is_mixed_up = self.meters.variant == Variant::MixesKinds && model.sent.is_multiple_of(2);
+        let kind = if is_mixed_up { "gauge" } else { "meter" };
+        let spec = ChildSpec::new(format!("m{meter}").parse().unwrap(), kind.parse().unwrap(), []);
         let reading = model.sent.to_le_bytes().to_vec();
         if self.meters.variant == Variant::RepeatsEachCall {
             self.node.call_or_start(spec.clone(), reading.clone(), TIMEOUT);
@@ -157,7 +161,8 @@ impl Loop for Gateway {
             let Effect::Reply { id, reply } = effect else { continue };
             self.should_leave |= matches!(reply, Reply::Stayed(_)) && variant != Variant::ForgetsRefusedLeave;
             if let Some(reading) = self.open.remove(&id)
-                && (matches!(reply, Reply::Call(Ok(_))) || variant == Variant::AcknowledgesRefusal)
+                && (matches!(reply, Reply::Call(Ok(_)))
+                    || matches!(variant, Variant::AcknowledgesRefusal | Variant::MixesKinds))
             {
                 self.last_acknowledged.push(reading);
                 self.meters.model.borrow_mut().acknowledged += 1;
@@ -311,6 +316,25 @@ fn bugs_in_a_loop_are_named() {
 fn the_default_seeds_find_a_save_that_empties_its_child() {
     let failure = simulate(Conformance::new(), Variant::SaveEmpties, 1_024).unwrap_err();
     assert!(failure.rule() == Rule::Scenario && failure.to_string().contains("its move is aborted"), "{failure}");
+}
+
+#[test]
+fn the_story_of_a_loop_shows_its_messages_and_follows_the_named_child() {
+    let report = simulate(Conformance::new(), Variant::LoadsNothing, 1_024)
+        .unwrap_err()
+        .to_string();
+    let meter = report.split(' ').nth(1).unwrap();
+    let mut steps = report.lines().filter_map(|line| Some(line.split_once(" s  m")?.1));
+    assert!(steps.all(|step| step.starts_with(&meter[1..])), "{report}");
+    assert!(report.contains(r"\x00\x00\x00`.") && report.lines().count() <= 40, "{report}");
+}
+
+#[test]
+fn the_story_of_a_loop_shows_a_start_that_was_refused() {
+    let report = simulate(Conformance::new(), Variant::MixesKinds, 1_024)
+        .unwrap_err()
+        .to_string();
+    assert!(report.contains("exists with the kind"), "{report}");
 }
 
 /// A step takes time in this simulation, so a pump without a limit would outlast the lease.

@@ -37,6 +37,8 @@ struct Instance {
     spec: Arc<ChildSpec>,
     is_standby: bool,
     is_merging: bool,
+    /// Whether the state that the instance was last given is empty.
+    is_given_nothing: bool,
 }
 
 impl Process {
@@ -130,6 +132,10 @@ impl Narrator {
                 };
                 (LineKind::Milestone, act)
             }
+            // The predecessor's line has said that there is no state.
+            ChildEvent::StateTaken { result: Ok(()) } if it.is_given_nothing => {
+                return self.answers.entry(spec.id.clone()).or_default().handed_over();
+            }
             ChildEvent::StateTaken { result } => {
                 let act = match result {
                     Ok(()) if it.is_merging => "is given the state of another instance (`merge`)".to_owned(),
@@ -173,7 +179,12 @@ impl Narrator {
         let key = |hub: &HubId, sequence: &u64| (process.machine, hub.clone(), *sequence);
         match effect {
             Effect::Start { hub, spec, pid, standby, .. } => {
-                let it = Instance { spec: spec.clone(), is_standby: *standby, is_merging: false };
+                let it = Instance {
+                    spec: spec.clone(),
+                    is_standby: *standby,
+                    is_merging: false,
+                    is_given_nothing: false,
+                };
                 self.instances.insert(key(hub, &pid.sequence), it);
             }
             Effect::Serve { hub, sequence, .. } => {
@@ -183,9 +194,10 @@ impl Narrator {
                     tell(process, &it.spec, LineKind::Milestone, act);
                 }
             }
-            Effect::GiveState { hub, sequence, why, .. } => {
+            Effect::GiveState { hub, sequence, why, state, .. } => {
                 let Some(it) = self.instances.get_mut(&key(hub, sequence)) else { return };
                 it.is_merging = *why != StateUse::Handover;
+                it.is_given_nothing = state.is_empty();
             }
             Effect::Stop { hub, sequence, why: StopReason::Moved | StopReason::Leaving, .. } => {
                 let Some((it, core)) = self.instances.get(&key(hub, sequence)).zip(node.hub(hub)) else { return };

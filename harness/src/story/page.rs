@@ -9,10 +9,10 @@ use driver::core::id::NodeId;
 use driver::core::wire::record::RecordedStep;
 use driver::core::{Lane, Node};
 use driver::record::Piece;
+use process_hub_checks::story::Excerpt;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
 use super::LineKind;
-use super::excerpt::Excerpt;
 use crate::failure::Failure;
 use crate::log::{Event, Log};
 use crate::platform::name;

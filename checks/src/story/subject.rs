@@ -77,7 +77,9 @@ impl<'a> Subject<'a> {
             let is_number = value.bytes().all(|byte| byte.is_ascii_digit());
             mentions(&lines[at].text, value) && !(is_named && is_number && casts[at].mentioned.is_disjoint(&children))
         };
-        let values = values(message).filter(|value| !all.contains(value));
+        // The node of a named child would bring in the lines of all its neighbours.
+        let is_name = |value: &str| all.contains(value) || is_named && is_node(value);
+        let values = values(message).filter(|value| !is_name(value));
         let found = values.map(|value| (0..lines.len()).filter(|at| fits(value, *at)).collect());
         let value_lines = rarest(found.collect(), folded);
 
@@ -153,6 +155,10 @@ fn rarest(mut found: Vec<Vec<usize>>, folded: &BTreeSet<usize>) -> BTreeSet<usiz
     }
 
     kept
+}
+
+pub(super) fn is_node(word: &str) -> bool {
+    word.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok())
 }
 
 fn is_in_word(c: char) -> bool {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::folding::fold;
-use super::subject::{Cast, Subject, casts, peers_of, words};
+use super::subject::{Cast, Subject, casts, is_node, peers_of, words};
 use super::{Line, LineKind};
 
 /// With its headline and its closing lines, a report then has about forty lines.
@@ -20,15 +20,20 @@ const MAX_FIELDS: usize = 2;
 /// How many children the closing remark names.
 const MAX_NAMES: usize = 6;
 
-pub(super) struct Excerpt {
-    pub(super) lines: Vec<Line>,
+/// The part of a story that a report prints.
+#[derive(Debug)]
+pub struct Excerpt {
+    /// The chosen lines, in the order of the story.
+    pub lines: Vec<Line>,
     /// The events that most likely show the cause.
-    pub(super) cause: Vec<usize>,
+    pub cause: Vec<usize>,
     /// Says how much is left out.
-    pub(super) remark: Option<String>,
+    pub remark: Option<String>,
 }
 
-pub(super) fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -> Excerpt {
+/// Chooses the lines that best explain the failure's `message`. `children` names all children of the story.
+#[must_use]
+pub fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -> Excerpt {
     let casts = casts(lines, children);
     let folds = fold(lines, &casts);
     let subject = Subject::find(message, lines, &casts, children, &folds.hidden);
@@ -101,6 +106,8 @@ pub(super) fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -
     let last_acts = last_of(LAST_LINES, &is_own);
     choice.keep(LAST_LINES, |at| last_acts.contains(&at));
     choice.keep(GROUP_LINES, |at| touching.contains(&at));
+    let writes = last_shared_writes(lines, &casts, &subject.children);
+    choice.keep(GROUP_LINES, |at| writes.contains(&at));
     choice.keep(GROUP_LINES, |at| is_vital(at) && is_own(at));
     choice.keep(GROUP_LINES / 2, |at| kind(at) == LineKind::Belonging && is_own(at));
     choice.keep(GROUP_LINES / 2, |at| is_vital(at) && acts(at, &subject.peers));
@@ -116,7 +123,12 @@ pub(super) fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -
     // Shrinking has left the faults that the failure needs. The first has met the children in the middle of something.
     let fault = choice.kept.iter().copied().find(|at| touching.contains(at));
     let act = fault.and_then(|fault| choice.kept.range(..fault).copied().rfind(|at| is_own(*at)));
-    let cause = act.into_iter().chain(fault).map(|at| lines[at].event).collect();
+
+    // The line of an aimed fault follows the line that names its aim.
+    let is_aimed =
+        |next: &usize| choice.kept.contains(next) && touching.contains(next) && lines[*next].at == lines[*next - 1].at;
+    let aimed = fault.map(|fault| fault + 1).filter(is_aimed);
+    let cause = act.into_iter().chain(fault).chain(aimed).map(|at| lines[at].event).collect();
 
     let with_remark = |at: &usize| {
         let mut line = lines[*at].clone();
@@ -132,11 +144,10 @@ pub(super) fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -
 
 /// The faults that name one of `children`, or the node on which such a child has acted last, or no node at all.
 fn touching_faults(lines: &[Line], casts: &[Cast<'_>], children: &BTreeSet<&str>) -> BTreeSet<usize> {
-    let is_node = |word: &&str| word.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok());
     let mut hosts = BTreeMap::new();
     let mut touching = BTreeSet::new();
     for (at, (line, cast)) in lines.iter().zip(casts).enumerate() {
-        let nodes = Vec::from_iter(words(&line.text).filter(is_node));
+        let nodes = Vec::from_iter(words(&line.text).filter(|word| is_node(word)));
         if line.kind == LineKind::Fault {
             let hits_a_host = nodes.is_empty() || hosts.values().any(|host| nodes.contains(host));
             if !cast.mentioned.is_disjoint(children) || cast.parties.is_empty() && hits_a_host {
@@ -151,6 +162,22 @@ fn touching_faults(lines: &[Line], casts: &[Cast<'_>], children: &BTreeSet<&str>
     }
 
     touching
+}
+
+/// The last writes of each key under which another child has stored one of `children`. A write that overwrites such a
+/// value names none of them.
+fn last_shared_writes(lines: &[Line], casts: &[Cast<'_>], children: &BTreeSet<&str>) -> BTreeSet<usize> {
+    let mut by_key = BTreeMap::<_, Vec<usize>>::new();
+    for (at, line) in lines.iter().enumerate().filter(|(_, line)| line.kind == LineKind::Write) {
+        by_key.entry(line.text.split('"').nth(1)).or_default().push(at);
+    }
+
+    let is_shared = |at: &usize| {
+        let Cast { actor, mentioned, .. } = &casts[*at];
+        mentioned.intersection(children).any(|child| Some(*child) != *actor)
+    };
+    let shared = by_key.into_values().filter(|writes| writes.iter().any(is_shared));
+    shared.flat_map(|writes| writes.into_iter().rev().take(LAST_LINES)).collect()
 }
 
 struct Choice {
@@ -250,6 +277,28 @@ mod tests {
     }
 
     #[test]
+    fn the_node_of_a_named_child_brings_in_no_other_child() {
+        let special = [(100, Routine, "jug on n2 starts."), (200, Routine, "rent on n2 starts.")];
+        let kept = kept(&story(1_000, &special), "rent on n2 fails");
+        assert_eq!([100, 200].map(|at| kept.contains(&at)), [false, true]);
+    }
+
+    #[test]
+    fn a_write_that_overwrites_the_named_child_is_kept() {
+        let mut lines = story(200, &[]);
+        for (at, line) in lines.iter_mut().enumerate() {
+            (line.kind, line.text) = match at {
+                20 => (Write, "desk on n1 writes \"till\": [\"rent\"].".to_owned()),
+                21 => (Write, "desk on n2 writes \"till\": [].".to_owned()),
+                _ => (Step, format!("rent on n1 takes step {at}.")),
+            };
+        }
+
+        let kept = kept(&lines, "the payment of rent is lost");
+        assert!(kept.contains(&20) && kept.contains(&21), "{kept:?}");
+    }
+
+    #[test]
     fn no_sort_of_line_crowds_out_the_others() {
         let mut lines = story(500, &[]);
         for (chunk, (kind, _)) in lines.chunks_mut(100).zip(RESERVED_LINES) {
@@ -279,6 +328,16 @@ mod tests {
         assert!(kept.len() == MAX_LINES && kept.contains(&799), "{kept:?}");
         assert!(excerpt.lines.iter().filter(|line| line.kind == Belonging).count() <= GROUP_LINES);
         assert_eq!(excerpt.cause.last(), Some(&301));
+    }
+
+    #[test]
+    fn the_cause_includes_the_fault_that_follows_its_aim() {
+        let special = [(0, Step, "rent on n2 pays."), (1, Fault, "n2 begins a write."), (2, Fault, "n2 crashes.")];
+        let mut lines = story(4, &special);
+        assert_eq!(choose(&lines, "rent fails", &["rent"].into()).cause, [0, 1]);
+
+        lines[2].at = lines[1].at;
+        assert_eq!(choose(&lines, "rent fails", &["rent"].into()).cause, [0, 1, 2]);
     }
 
     #[test]
