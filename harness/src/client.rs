@@ -14,7 +14,7 @@ use driver::{CallError, Child, ChildRef, ChildSpec, GetOrStartError, Hub, SpecEx
 use rand::RngExt;
 use serde::Serialize;
 
-use crate::cluster::{Cluster, WAIT_TIMEOUT};
+use crate::cluster::Cluster;
 use crate::failure::{Promise, Violation};
 use crate::faults::DrawnEvent;
 use crate::log::{Event, format_value};
@@ -136,7 +136,7 @@ impl Cluster {
         via += (self.plan.timing_seed % self.size() as u64) as usize;
 
         let mut timeout = FIRST_ATTEMPT_TIMEOUT;
-        let mut deadline = self.world.now() + WAIT_TIMEOUT;
+        let mut deadline = self.world.now() + self.timeout();
         let mut tried = Vec::new();
         let mut payload = None;
         let describe = |payload: &Option<Bytes>| {
@@ -234,7 +234,7 @@ impl Cluster {
                 format!("{text} is not acknowledged by {child}: {problem}. The caller retries.")
             });
             if self.has_faults() {
-                deadline = self.world.now() + WAIT_TIMEOUT;
+                deadline = self.world.now() + self.timeout();
             } else if self.world.now() > deadline {
                 self.world.fail(
                     Promise::Progress,

@@ -233,8 +233,17 @@ impl Cluster {
     /// When `done` is still false after two simulated minutes, or after `Simulation::wait_limit`. The
     /// panic message includes `description`.
     pub async fn until(&self, description: &str, done: impl FnMut() -> bool) {
-        self.until_within(self.plan.wait_limit.unwrap_or(WAIT_TIMEOUT), description, done)
-            .await;
+        self.until_within(self.wait_limit(WAIT_TIMEOUT), description, done).await;
+    }
+
+    /// How long the scenario waits for a condition.
+    fn wait_limit(&self, default: Duration) -> Duration {
+        self.plan.wait_limit.unwrap_or(default).min(self.plan.max_wait)
+    }
+
+    /// How long after the faults the scenario waits for a reply, or for the cluster to come to rest.
+    pub(crate) fn timeout(&self) -> Duration {
+        WAIT_TIMEOUT.min(self.plan.max_wait)
     }
 
     pub(crate) async fn until_within(&self, limit: Duration, description: &str, mut done: impl FnMut() -> bool) {
@@ -267,7 +276,7 @@ impl Cluster {
         #[cfg(feature = "durable")]
         self.advance_late_clocks();
 
-        let limit = self.plan.wait_limit.unwrap_or(UNTIL_ASYNC_TIMEOUT);
+        let limit = self.wait_limit(UNTIL_ASYNC_TIMEOUT);
         let began = self.world.now();
         loop {
             // The story shows only the queries of the round that fails.
@@ -294,7 +303,7 @@ impl Cluster {
     /// When `done` is still false two simulated minutes after the faults, or after the
     /// `Simulation::wait_limit`. The panic message includes `description`.
     pub async fn poll_until(&self, description: &str, mut done: impl AsyncFnMut() -> bool) {
-        let limit = self.plan.wait_limit.unwrap_or(WAIT_TIMEOUT);
+        let limit = self.wait_limit(WAIT_TIMEOUT);
         let began = self.world.now();
         let mut calm_since = began;
         while !done().await {

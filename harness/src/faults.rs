@@ -487,6 +487,8 @@ pub(crate) struct Plan {
     pub(crate) leave_timeout: Duration,
     /// The user's limit on a wait for a condition.
     pub(crate) wait_limit: Option<Duration>,
+    /// Shortens the scenario's waits while a stuck run is shrunk.
+    pub(crate) max_wait: Duration,
     /// The sorted events that take place, or `None` for all. Skipped events stay in the plan, because the times of
     /// other events depend on them.
     pub(crate) kept_events: Option<Vec<DrawnEvent>>,
@@ -509,6 +511,7 @@ impl Default for Plan {
             max_durable_wait: None,
             leave_timeout: Faults::none().leave_timeout,
             wait_limit: None,
+            max_wait: Duration::MAX,
             kept_events: None,
         }
     }

@@ -8,7 +8,7 @@ use driver::core::id::{ChildId, NodeId};
 use driver::{ChildLookup, Hub};
 use process_hub_checks::Part;
 
-use crate::cluster::{Cluster, WAIT_TIMEOUT};
+use crate::cluster::Cluster;
 use crate::failure::Promise;
 use crate::machine::Running;
 use crate::network::Link;
@@ -50,7 +50,7 @@ impl Cluster {
                     }
                     last = Some(registry);
                 }
-                Err((promise, text)) if waited > WAIT_TIMEOUT => {
+                Err((promise, text)) if waited > self.timeout() => {
                     self.world
                         .fail(promise, format!("two simulated minutes after the last fault, {text}"));
                 }

@@ -11,6 +11,8 @@ use std::task::{Context, Poll};
 use crate::failure::{Promise, Violation};
 use crate::log::{Event, Log};
 use crate::notes;
+use crate::progress::print;
+use crate::seeds::Case;
 use crate::story::LineKind;
 use crate::world::{World, lock};
 
@@ -25,10 +27,16 @@ const THREAD_HINT: &str = "madsim cannot simulate a thread, which `tokio::fs` ne
                            a resource and give the simulation a fake";
 /// Part of tokio's own panic after that of a spawned task, on turmoil with `--cfg tokio_unstable`.
 const SHUTDOWN_MESSAGE: &str = "configured to shut down on unhandled panic";
+/// The standard library's last panic before it aborts the process.
+const ABORT_MESSAGE: &str = "panic in a destructor during cleanup";
+/// The beginnings of the panics at `platform::LONGEST`, on madsim and on turmoil.
+const ENDLESS_MESSAGES: [&str; 2] = ["time limit exceeded: ", "the simulation cannot continue: Ran for duration"];
+const ENDLESS_HINT: &str = "the scenario still runs after a simulated day: look for a wait without a limit";
 
 thread_local! {
     /// The panics that the story lacks, each with its machine. The hook cannot log them, because the log may be locked.
     static UNLOGGED: RefCell<Vec<(Option<usize>, Violation)>> = const { RefCell::new(Vec::new()) };
+    static CASE: RefCell<Option<Case>> = const { RefCell::new(None) };
     static SILENT: Cell<bool> = const { Cell::new(false) };
     /// Whether [`poll_catching_panic`] is running. It returns panics to its caller, so they are not counted in
     /// `STRAYS`.
@@ -42,7 +50,7 @@ thread_local! {
 
 /// Records this thread's panics and, unless `silent`, forwards them to the previous panic hook. Panics of other threads
 /// are always forwarded.
-pub(crate) fn install_hook(silent: bool) {
+pub(crate) fn install_hook(case: &Case, silent: bool) {
     static HOOK: Once = Once::new();
 
     HOOK.call_once(|| {
@@ -52,6 +60,10 @@ pub(crate) fn install_hook(silent: bool) {
             let location = panic.location().map(ToString::to_string);
             if message.contains(SHUTDOWN_MESSAGE) && notes::world().is_some() {
                 return;
+            }
+
+            if message == ABORT_MESSAGE {
+                announce_abort();
             }
 
             // madsim refuses a thread through an error code, on which the standard library asserts.
@@ -88,6 +100,17 @@ pub(crate) fn install_hook(silent: bool) {
         }));
     });
     SILENT.set(silent);
+    CASE.set(Some(case.clone()));
+}
+
+/// An abort leaves no report, and loses all output that the test runner has captured.
+fn announce_abort() {
+    let Ok(Some(case)) = CASE.try_with(|case| case.borrow().clone()) else { return };
+    let Violation { text, source_location, .. } = first();
+    let place = source_location.unwrap_or_default();
+    print(format_args!(
+        "{text} ({place}), and so did a destructor. The process aborts. To repeat it: SIM_CASE={case}"
+    ));
 }
 
 /// Adds the latest panics to the story. A real socket or thread ends the run at once, even if children may panic.
@@ -132,6 +155,11 @@ pub(crate) fn has_any() -> bool {
     LAST.with_borrow(|(_, location)| location.is_some())
 }
 
+/// The user's code has caught all panics so far, so none of them can be the run's failure.
+pub(crate) fn forget_caught() {
+    FIRST.set(None);
+}
+
 /// The run's first panic.
 pub(crate) fn first() -> Violation {
     FIRST.with_borrow(Clone::clone).unwrap_or_else(|| {
@@ -164,6 +192,10 @@ pub(crate) fn violation(promise: Promise, panic: &Payload) -> Violation {
         return Violation { promise: Promise::NoPanic, text, source_location };
     }
 
+    if ENDLESS_MESSAGES.iter().any(|start| text.starts_with(start)) {
+        return Violation { promise, text: ENDLESS_HINT.to_owned(), source_location: None };
+    }
+
     Violation { promise, text: if last == THREAD_HINT { last } else { text }, source_location }
 }
 
@@ -189,4 +221,15 @@ fn text(payload: &(dyn Any + Send)) -> String {
         text
     }
     .to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_limit_of_a_simulator_becomes_advice() {
+        let panic: Payload = Box::new("time limit exceeded: 58508867s");
+        assert_eq!(violation(Promise::Assertion, &panic).text, ENDLESS_HINT);
+    }
 }

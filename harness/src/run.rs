@@ -7,8 +7,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -26,6 +25,7 @@ use crate::machine::{Running, Software};
 use crate::notes;
 use crate::panics::{self, Payload};
 use crate::platform::{Main, Setup};
+use crate::progress::{ends_within, print};
 use crate::seeds::Case;
 use crate::store_faults::Outage;
 use crate::transcript::{Difference, Transcript};
@@ -33,6 +33,9 @@ use crate::world::{World, lock, rng_stream};
 
 /// On a slower network, nodes may suspect each other without a fault.
 const HEALTHY_LATENCY: Duration = Duration::from_millis(50);
+
+/// A run that never ends has no report, so the case is printed after this much real time.
+const SLOW_RUN: Duration = Duration::from_secs(30);
 
 pub(crate) type Scenario = Arc<dyn Fn(Arc<Cluster>) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
 
@@ -49,6 +52,7 @@ pub(crate) struct Runner {
     pub(crate) may_panic: bool,
     pub(crate) invariants: bool,
     pub(crate) wait_limit: Option<Duration>,
+    pub(crate) max_wait: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -99,18 +103,22 @@ impl Runner {
     pub(crate) fn run_within(&self, limit: Duration, scenario: &Scenario, case: &Case, purpose: Purpose) -> Outcome {
         let runner = self.clone();
         let scenario = scenario.clone();
-        let case = case.clone();
+        let own_case = case.clone();
         let interrupt = Arc::<Interrupt>::default();
         let shared = interrupt.clone();
         let (running, ended) = mpsc::channel::<()>();
         // Use a new thread, because simulators and tests keep state in thread-locals.
         let thread = std::thread::spawn(move || {
             let _running = running;
-            runner.run_on_this_thread(scenario, case, purpose, shared)
+            runner.run_on_this_thread(scenario, own_case, purpose, shared)
         });
 
         // This thread keeps the time, because madsim hides the real clock from the other.
-        if ended.recv_timeout(limit) == Err(RecvTimeoutError::Timeout) {
+        let name_case = || {
+            let hint = "if it never ends, look for a loop that does not await, or a wait without a limit";
+            print(format_args!("a run has lasted {SLOW_RUN:?} of real time; {hint}. To repeat it: SIM_CASE={case}"));
+        };
+        if !ends_within(&ended, SLOW_RUN, limit, name_case) {
             interrupt.raise();
         }
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
@@ -133,13 +141,14 @@ impl Runner {
         interrupt: Arc<Interrupt>,
     ) -> Outcome {
         let keeps_events = matches!(purpose, Purpose::Explain | Purpose::Record);
-        panics::install_hook(keeps_events || purpose == Purpose::Shrink);
+        panics::install_hook(&case, keeps_events || purpose == Purpose::Shrink);
         self.software.is_recorded = case.is_recorded();
 
         let plan = Plan {
             kept_events: case.kept_events.clone(),
             timing_seed: case.timing,
             wait_limit: self.wait_limit,
+            max_wait: self.max_wait,
             ..self.plan(case.seed)
         };
 
@@ -321,10 +330,15 @@ impl Runner {
         }
 
         // Counting takes time, so a run without any panic skips it.
-        if panics::has_any() && cluster.panics() + panics::spawned_task_panics() > 0 {
-            let first = panics::first();
-            lock(&cluster.world.log).record_violation(first.clone());
-            panic!("{}", first.text);
+        if !panics::has_any() {
+            return;
         }
+        if cluster.panics() + panics::spawned_task_panics() == 0 {
+            return panics::forget_caught();
+        }
+
+        let first = panics::first();
+        lock(&cluster.world.log).record_violation(first.clone());
+        panic!("{}", first.text);
     }
 }

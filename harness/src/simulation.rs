@@ -102,6 +102,7 @@ impl<S: Simulator> Simulation<S> {
             may_panic: false,
             invariants: true,
             wait_limit: None,
+            max_wait: Duration::MAX,
         };
 
         let case = std::env::var("SIM_CASE").ok();
@@ -383,6 +384,8 @@ const FURTHER_SEEDS: usize = 50;
 /// A run on the direct paths has a poorer story. So this many other timings are tried to repeat its failure without those
 /// paths, before shrinking and after it.
 const OTHER_TIMINGS: (u64, u64) = (2, 16);
+/// A stuck run spends nearly all its time in its last wait. So it is first shrunk with each of these limits on a wait.
+const SHORT_WAITS: [Duration; 2] = [Duration::from_secs(8), Duration::from_secs(32)];
 
 /// A failed run, before shrinking.
 struct FailedRun {
@@ -575,18 +578,18 @@ impl Search {
     ) -> Case {
         let progress = RefCell::new(progress);
         let drawn = events.len();
+        let events_left = |case: &Case| case.kept_events.as_ref().map_or(drawn, Vec::len);
         let goes_on = |best: &Case| {
-            let left = best.kept_events.as_ref().map_or(drawn, Vec::len);
+            let left = events_left(best);
             let state = format_args!("shrinking has left {left} of {drawn} faults and operations: SIM_CASE={best}");
             progress.borrow_mut().allows_run(state)
         };
-        let fails = |case: &Case| {
-            let log = self
-                .runner
-                .run_within(progress.borrow().time_left(), scenario, case, Purpose::Shrink)
-                .log;
+        let fails_within = |runner: &Runner, time: Duration, case: &Case| {
+            let log = runner.run_within(time, scenario, case, Purpose::Shrink).log;
             log.violation.is_some_and(|violation| violation.is_same_failure(found))
         };
+        let time_left = || progress.borrow().time_left();
+        let fails = |case: &Case| fails_within(&self.runner, time_left(), case);
 
         let recorded = |case: Case, timings: u64| {
             if case.is_recorded() {
@@ -600,8 +603,28 @@ impl Search {
         };
 
         let (before, after) = OTHER_TIMINGS;
-        let smallest = shrink(recorded(case, before), events.clone(), self.shrink_runs, goes_on, fails);
-        recorded(smallest, after)
+        let case = recorded(case, before);
+
+        // A short wait also fails a run that is merely slow, so the result counts only if it fails with the real limits.
+        let short_waits = if found.promise == Promise::Progress { &SHORT_WAITS[..] } else { &[] };
+        for &max_wait in short_waits {
+            let hasty = Runner { max_wait, ..self.runner.clone() };
+            let fails_soon = |case: &Case| fails_within(&hasty, time_left(), case);
+            let goes_on = |best: &Case| {
+                let left = events_left(best);
+                let state = format_args!(
+                    "shrinking with waits of {max_wait:?} has left {left} of {drawn} faults and operations"
+                );
+                progress.borrow_mut().allows_run(state)
+            };
+
+            let smallest = shrink(case.clone(), events.clone(), self.shrink_runs, goes_on, fails_soon);
+            if smallest == case || fails_within(&self.runner, Duration::MAX, &smallest) {
+                return recorded(smallest, after);
+            }
+        }
+
+        recorded(shrink(case, events.clone(), self.shrink_runs, goes_on, fails), after)
     }
 
     /// Runs a failed case once more with the log on. Writes its page into `dir`, if that is given.

@@ -10,7 +10,7 @@ use process_hub_durable::{Durable, DurableError, DurableHub, DurableRef, ErrorKi
 use rand::RngExt;
 
 use crate::client::text_of;
-use crate::cluster::{Cluster, WAIT_TIMEOUT};
+use crate::cluster::Cluster;
 use crate::failure::Promise;
 use crate::gate::Cause;
 use crate::log::Event;
@@ -101,7 +101,7 @@ impl Cluster {
         via += (self.plan.timing_seed % self.size() as u64) as usize;
 
         let mut timeout = FIRST_ATTEMPT;
-        let mut deadline = self.world.now() + WAIT_TIMEOUT;
+        let mut deadline = self.world.now() + self.timeout();
         let began = self.world.now();
         let call_name = || format!("the call of {} \"{id}\" with {text}", D::KIND);
         let shown = if lock(&self.world.log).is_polling {
@@ -168,7 +168,7 @@ impl Cluster {
 
             note(format!("{text} is not acknowledged: {problem}. The caller retries."));
             if self.has_faults() {
-                deadline = self.world.now() + WAIT_TIMEOUT;
+                deadline = self.world.now() + self.timeout();
             } else if self.world.now() > deadline {
                 self.world.fail(
                     Promise::Progress,

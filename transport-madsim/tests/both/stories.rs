@@ -1,8 +1,8 @@
 //! Tests the story (list of events) in a failure report, including lines that a test adds. Also tests children that
 //! start on demand, and the output while a failure is shrunk.
 
-use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::process::{Command, Output};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -125,19 +125,22 @@ fn a_durable_story_leaves_the_shards_out() {
 
 /// Runs the current test again with `INNER_TEST` set, and returns its standard error.
 pub(super) fn in_another_process() -> String {
+    let output = run_inner_test();
+    assert!(output.status.success(), "{output:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+fn run_inner_test() -> Output {
     let mut command = Command::new(std::env::current_exe().unwrap());
     for variable in ["RUST_TEST_NOCAPTURE", "SIM_CASE", "SIM_SEEDS", "MADSIM_TEST_SEED"] {
         command.env_remove(variable);
     }
 
-    let output = command
+    command
         .args(["--exact", std::thread::current().name().unwrap()])
         .env("INNER_TEST", "1")
         .output()
-        .unwrap();
-    assert!(output.status.success(), "{output:?}");
-
-    String::from_utf8(output.stderr).unwrap()
+        .unwrap()
 }
 
 /// The test runs itself in another process. It passes there, so the test runner drops all captured output, and only
@@ -217,6 +220,43 @@ fn a_wait_ends_at_the_users_limit() {
 }
 
 #[test]
+fn a_stuck_run_is_shrunk_with_short_waits() {
+    let polls = Arc::new(AtomicU64::new(0));
+    let counted = polls.clone();
+    let scenario = move |cluster: Arc<Cluster>| {
+        let polls = counted.clone();
+        async move {
+            let done = cluster.workload(16, async |id| id).await;
+            let is_done = || {
+                polls.fetch_add(1, Ordering::Relaxed);
+                !(done.contains(&3) && done.contains(&11))
+            };
+            cluster.until("it rains", is_done).await;
+        }
+    };
+
+    let failure = rooms().nodes(1).seeds(1..2).try_run(scenario).unwrap_err();
+    assert_eq!((failure.events, &*failure.message), (2, "still not true after two simulated minutes: it rains"));
+
+    // Only three runs wait in full: the first, the one that confirms the smallest case, and the report's.
+    let polls_of_a_full_wait = 120_000 / 5;
+    assert!(polls.load(Ordering::Relaxed) < 4 * polls_of_a_full_wait, "{polls:?}");
+}
+
+#[test]
+fn a_slow_run_does_not_replace_a_stuck_one() {
+    let scenario = async |cluster: Arc<Cluster>| {
+        let done = cluster.workload(4, async |id| id).await;
+        let due = cluster.wall_clock() + Duration::from_secs(40);
+        let is_done = async || cluster.wall_clock() > due && !done.contains(&2);
+        cluster.poll_until("it rains", is_done).await;
+    };
+
+    let failure = rooms().nodes(1).seeds(1..2).try_run(scenario).unwrap_err();
+    assert!(failure.case.ends_with(":o2") && failure.message.ends_with("it rains"), "{failure}");
+}
+
+#[test]
 fn a_client_polls_during_the_faults() {
     let faults = Faults::only([Fault::Clock]).between(Duration::from_secs(4)..Duration::from_secs(5));
     let simulation = rooms().nodes(1).seeds(1..2).faults(faults).wait_limit(Duration::from_secs(1));
@@ -252,6 +292,50 @@ impl Vase {
     fn knock(&mut self, knock: u8) {
         assert!(knock == 0, "knock {knock} breaks the vase");
     }
+
+    #[call]
+    fn wobble(&mut self) {
+        assert!(std::panic::catch_unwind(|| panic!("the vase wobbles")).is_err());
+    }
+
+    #[call]
+    fn fall(&mut self) {
+        struct Shard;
+        impl Drop for Shard {
+            fn drop(&mut self) {
+                panic!("a shard cuts");
+            }
+        }
+
+        let _shard = Shard;
+        panic!("the vase falls");
+    }
+}
+
+#[test]
+fn a_report_does_not_blame_a_panic_that_the_child_has_caught() {
+    let scenario = async |cluster: Arc<Cluster>| {
+        let vase = cluster.hub(0).get_or_start::<Vase>("ming", ()).await.unwrap();
+        vase.wobble().await.unwrap();
+        let _ = vase.knock(1).await;
+    };
+
+    let simulation = Simulation::of(|hub| hub.child::<Vase>()).nodes(1).seeds(1..2);
+    let failure = simulation.try_run(scenario).unwrap_err();
+    assert_eq!(failure.message, "ming panicked: knock 1 breaks the vase");
+    assert!(failure.story.last().unwrap().ends_with("knock 1 breaks the vase."), "{failure}");
+}
+
+#[test]
+fn a_double_panic_names_its_case_before_the_abort() {
+    if std::env::var_os("INNER_TEST").is_some() {
+        let simulation = Simulation::of(|hub| hub.child::<Vase>()).nodes(1).seeds(1..2);
+        simulation.run(async |cluster| _ = cluster.call_or_start::<Vase>("ming", (), VaseMessage::Fall).await);
+        return;
+    }
+
+    let printed = String::from_utf8(run_inner_test().stderr).unwrap();
+    assert!(printed.contains("ming panicked: the vase falls") && printed.contains("SIM_CASE=1:"), "{printed}");
 }
 
 #[test]
