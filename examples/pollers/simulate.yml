@@ -1,4 +1,4 @@
-# A GitHub workflow to copy into .github/workflows/ of your service. docs/core/simulations-in-ci.md explains the steps.
+# A GitHub workflow to copy into .github/workflows/ of your service. docs/core/simulate-a-service.md explains the steps.
 name: Simulate
 
 on:

@@ -14,8 +14,8 @@ use self::service::*;
 #[test]
 fn the_guide_shows_the_code_of_the_example() {
     let code = include_str!("../../examples/pollers/tests/simulation/main.rs");
-    let blocks = include_str!("../../docs/core/simulate-a-service.md")
-        .split("```rust,ignore")
-        .skip(1);
+    let page = include_str!("../../docs/core/simulate-a-service.md");
+    let (_, section) = page.split_once("## Hubs and hosts").unwrap();
+    let blocks = section.split("```rust,ignore").skip(1);
     assert_eq!(Vec::from_iter(blocks.map(|rest| code.contains(rest.split("```").next().unwrap()))), [true; 2]);
 }

@@ -1,5 +1,5 @@
-//! The code that `docs/core/simulate-your-cluster.md` shows, with `first.rs` and `clients.rs`. The last test checks that the guide
-//! matches these files.
+//! The code that `docs/core/simulate-your-cluster.md` and `simulate-a-service.md` show, with `first.rs` and `clients.rs`.
+//! The last test checks that the guide matches these files.
 
 use std::sync::Arc;
 
@@ -52,7 +52,11 @@ fn a_cluster_starts_with_a_shared_fake() {
 #[test]
 fn guide_snippets_match_this_file() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
-    let page = include_str!("../../docs/core/simulate-your-cluster.md");
+    // The later examples are the pollers', which transport-madsim tests.
+    let (rest, _) = include_str!("../../docs/core/simulate-a-service.md")
+        .split_once("## Hubs and hosts")
+        .unwrap();
+    let page = [include_str!("../../docs/core/simulate-your-cluster.md"), rest].concat();
     let code = bare(include_str!("guide.rs")) + &bare(include_str!("clients.rs"));
     let blocks: Vec<_> = page
         .split("```rust,ignore")

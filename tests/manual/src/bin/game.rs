@@ -17,7 +17,7 @@ impl Game {
     }
 }
 
-async fn play(node: NodeHandle) -> Result<(), Box<dyn Error>> {
+async fn play(node: NodeHandle) -> Result<(), Box<dyn Error + Send + Sync>> {
     let config = HubConfig::new("games".parse()?);
     let hub = node.hub(config).child::<Game>().start().await?;
     let game = hub.get_or_start::<Game>("chess", ()).await?; // on whichever node it runs
@@ -31,7 +31,7 @@ async fn play(node: NodeHandle) -> Result<(), Box<dyn Error>> {
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
     // The node reports slips and losses here. By default, this subscriber panics once its terminal has closed.
     let log = tracing_subscriber::fmt().with_writer(std::io::stderr);
     log.log_internal_errors(false).init();
