@@ -33,7 +33,10 @@ impl Hub {
                     || self.migrations.ends_to_wait(sequence);
                 self.child_exited(step, sequence, if state_waits { &ExitReason::Shutdown } else { &reason });
             }
-            ChildEvent::ServingBegun { result } => self.serving_begun(step, sequence, result),
+            ChildEvent::ServingBegun { result } => {
+                self.lock_resuming_copy(step, sequence);
+                self.serving_begun(step, sequence, result);
+            }
             ChildEvent::Replied { call, reply } => {
                 self.calls
                     .child_replied(step, &self.site, &self.site.supervisor, sequence, &call, reply)

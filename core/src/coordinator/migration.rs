@@ -7,9 +7,11 @@ use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Effect, QueuedMessage, StopReason};
+use crate::id::ChildId;
 use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, TakerWait};
 use crate::protocol::{Act, HubMessage, RowState};
 use crate::registry::Key;
+use crate::steering::SteerError;
 use crate::step::Step;
 use crate::supervision::announce_started;
 use crate::time::Time;
@@ -175,6 +177,34 @@ impl Hub {
             self.apply_handover_step(step, sequence, next);
         }
         step.queue_reconcile(key);
+    }
+
+    /// A lock ends its instances in slices. A copy that has just resumed must not serve until its slice comes.
+    pub(super) fn lock_resuming_copy(&mut self, step: &mut Step<'_>, sequence: u64) {
+        if self.site.quorum().is_locked()
+            && self.migrations.is_resuming(sequence)
+            && let Some(key) = self.site.supervisor.key_of(sequence)
+        {
+            let next = self.migrations.lock_instance(step, &self.site, &key, sequence);
+            self.apply_handover_step(step, sequence, next);
+        }
+    }
+
+    /// Drops a waiting state on the operator's order. The child then starts from its arguments.
+    pub(super) fn drop_waiting_state(&mut self, step: &mut Step<'_>, id: &ChildId) -> Result<(), SteerError> {
+        let key = Key::new(id);
+        let sequence = self.site.registry.own_row(&key).map(|row| row.sequence);
+        let Some(sequence) = sequence.filter(|sequence| self.migrations.is_waiting(*sequence)) else {
+            return Err(SteerError::NoWaitingState(id.clone()));
+        };
+
+        self.migrations.abort_successor(step, sequence);
+        let next = self
+            .migrations
+            .lose_state(step, &self.site, &key, sequence, "an operator has dropped its state");
+        self.site.supervisor.cancel_backoff(&key);
+        self.apply_handover_step(step, sequence, next);
+        Ok(())
     }
 
     /// Answers the members' requests for this node's history, once all members have confirmed the current view. From

@@ -12,7 +12,7 @@
 //! | `peers`, `batches`, `repair`, `incarnations` | hellos, changes and comparisons from other members |
 //! | `presence`, `settings`, `view`, `streams` | this node joins, leaves, switches settings, and sends its changes |
 //! | `facts`, `lock`, `claims` | act on a change of the membership |
-//! | `events`, `requests`, `metadata` | instances' reports and callers' requests |
+//! | `events`, `old_trials`, `requests`, `metadata` | instances' reports and callers' requests |
 //! | `reconcile` | decides on each child that an input has queued |
 //! | `migration`, `serving`, `instances`, `ends` | move, start and stop a local instance |
 //! | `trials` | whether this node can take the children that move here |
@@ -37,6 +37,7 @@ mod losses;
 mod messages;
 mod metadata;
 mod migration;
+mod old_trials;
 mod peers;
 mod presence;
 mod reconcile;

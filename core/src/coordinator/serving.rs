@@ -7,11 +7,9 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::coordinator::Hub;
 use crate::driver::{Effect, StopReason};
-use crate::id::ChildId;
-use crate::migration::{Beginning, RETRY_BACKOFF, STATE_WAITS, emit_serve};
+use crate::migration::{Beginning, RETRY_BACKOFF, emit_serve};
 use crate::protocol::RowState;
 use crate::registry::Key;
-use crate::steering::SteerError;
 use crate::step::{Step, truncate_error};
 use crate::trials::FailedIn;
 
@@ -147,12 +145,6 @@ impl Hub {
 
     /// Drops the snapshot. The reconciliation then delivers the copy's backlog.
     fn complete_resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        // The lock is about to take the snapshot, which must stay current.
-        if self.site.quorum().is_locked() && self.migrations.is_resuming(sequence) {
-            let next = self.migrations.lock_instance(step, &self.site, key, sequence);
-            return self.apply_handover_step(step, sequence, next);
-        }
-
         emit_serve(step, &self.site.registry, key);
         self.migrations.end_source(sequence);
         step.queue_reconcile(key);
@@ -175,34 +167,5 @@ impl Hub {
         self.let_state_wait(step, key, sequence, reason);
         self.begin_to_stop(step, key, sequence, StopReason::Moved);
         true
-    }
-
-    /// Lets a state wait on this node after a failure here, and delays the next try.
-    pub(super) fn let_state_wait(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: SmolStr) {
-        reached!(StateWaits);
-        let Some(retry_at) = self.migrations.record_failed_try(step.now, sequence, reason.clone()) else { return };
-        self.site.supervisor.back_off(key, retry_at);
-
-        // The callers' nodes name this cause in their errors.
-        let Some(dot) = self.site.registry.own_row(key).map(|row| row.dot()) else { return };
-        let reason = truncate_error(format_smolstr!("{STATE_WAITS}{reason}"));
-        self.outbox.add_failure(&self.site.registry, &key.id, dot, reason.clone());
-        self.site.supervisor.note_failure(key, &self.site.membership.me.node, reason);
-    }
-
-    /// Drops a waiting state on the operator's order. The child then starts from its arguments.
-    pub(super) fn drop_waiting_state(&mut self, step: &mut Step<'_>, id: &ChildId) -> Result<(), SteerError> {
-        let key = Key::new(id);
-        let sequence = self.site.registry.own_row(&key).map(|row| row.sequence);
-        let Some(sequence) = sequence.filter(|sequence| self.migrations.is_waiting(*sequence)) else {
-            return Err(SteerError::NoWaitingState(id.clone()));
-        };
-
-        let next = self
-            .migrations
-            .lose_state(step, &self.site, &key, sequence, "an operator has dropped its state");
-        self.site.supervisor.cancel_backoff(&key);
-        self.apply_handover_step(step, sequence, next);
-        Ok(())
     }
 }

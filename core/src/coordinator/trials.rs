@@ -1,15 +1,13 @@
 //! Reports the fates of successors to the trials, and turns their verdicts into this node's refusals.
 
-use bytes::Bytes;
-use smol_str::SmolStr;
+use smol_str::{SmolStr, format_smolstr};
 
 use crate::coordinator::Hub;
-use crate::driver::{Belongings, StopReason, Trial};
 use crate::id::ChildId;
-use crate::protocol::RowState;
+use crate::migration::STATE_WAITS;
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
-use crate::trials::{Facts, FailedIn, Origin};
+use crate::trials::{Facts, FailedIn};
 use crate::wire::version::REFUSALS_SINCE;
 
 impl Hub {
@@ -40,6 +38,19 @@ impl Hub {
         }
     }
 
+    /// Lets a state wait on this node after a failure here, and delays the next try.
+    pub(super) fn let_state_wait(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: SmolStr) {
+        reached!(StateWaits);
+        let Some(retry_at) = self.migrations.record_failed_try(step.now, sequence, reason.clone()) else { return };
+        self.site.supervisor.back_off(key, retry_at);
+
+        // The callers' nodes name this cause in their errors.
+        let Some(dot) = self.site.registry.own_row(key).map(|row| row.dot()) else { return };
+        let reason = truncate_error(format_smolstr!("{STATE_WAITS}{reason}"));
+        self.outbox.add_failure(&self.site.registry, &key.id, dot, reason.clone());
+        self.site.supervisor.note_failure(key, &self.site.membership.me.node, reason);
+    }
+
     pub(super) fn note_unreadable_spec(&mut self, step: &Step<'_>, id: &ChildId) {
         let facts = Facts { now: step.now, site: &self.site, placement: &self.placement };
         self.trials.record_unreadable(facts, &Key::new(id));
@@ -60,59 +71,6 @@ impl Hub {
 
         if let Some(refusals) = self.trials.review(facts, is_ready) {
             self.placement.refuse(&mut self.outbox, &mut self.work, refusals);
-        }
-    }
-
-    /// Handles the report of a driver that does not confirm serving, and so learns of a failure only after the move.
-    pub(super) fn state_tried(&mut self, step: &mut Step<'_>, sequence: u64, trial: Trial) {
-        let Some(key) = self.site.supervisor.key_of(sequence) else { return };
-        let is_running = self
-            .site
-            .registry
-            .own_row(&key)
-            .is_some_and(|row| row.state == RowState::Running);
-
-        match trial {
-            Trial::Pending => self.trials.successors_mut().set_awaits_report(sequence, true),
-            Trial::Passed | Trial::Inconclusive => {
-                self.trials.successors_mut().set_awaits_report(sequence, false);
-                if is_running {
-                    self.trials.instance_serves(step.now, &key, sequence);
-                }
-            }
-            // `StateTaken` follows, with the same error.
-            Trial::Undecodable { .. } => {}
-            Trial::CannotServe { reason, state, belongings } => {
-                let belongings = belongings.map(|it| *it).unwrap_or_default();
-                let snapshot = is_running.then_some((state, &belongings));
-                self.take_state_back(step, &key, sequence, reason, snapshot);
-            }
-        }
-    }
-
-    /// Keeps the state that such a driver returns. A state that fails on its own node is lost: that driver's moves end
-    /// before the callback, so no limit would end the tries.
-    fn take_state_back(
-        &mut self,
-        step: &mut Step<'_>,
-        key: &Key,
-        sequence: u64,
-        reason: SmolStr,
-        snapshot: Option<(Bytes, &Belongings)>,
-    ) {
-        let is_kept = match snapshot {
-            Some((state, belongings)) if self.trials.origin_of(sequence) == Some(Origin::OtherNode) => self
-                .migrations
-                .take_snapshot_back(step.now, &self.site, key, sequence, state, belongings),
-            _ => false,
-        };
-        self.successor_failed(step, key, sequence, FailedIn::LaterCallback, reason.clone());
-
-        if is_kept {
-            self.let_state_wait(step, key, sequence, reason);
-            self.stop_instance(step, key, sequence, StopReason::Moved);
-        } else {
-            self.migrations.report_lost(step, &self.site, key, &reason);
         }
     }
 }

@@ -9,7 +9,9 @@ use smol_str::SmolStr;
 
 use crate::driver::Effect;
 use crate::id::ChildId;
+use crate::migration::send::send_step;
 use crate::migration::{HandoverAction, Migrations, Source, Stage};
+use crate::protocol::HandoverStep;
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
@@ -103,6 +105,14 @@ impl Migrations {
             && let Some(source) = self.source_mut(sequence)
         {
             source.begin_wait(reason);
+        }
+    }
+
+    /// Ends a successor that hangs with a state which this node is about to drop. One that serves by now goes on.
+    pub(crate) fn abort_successor(&self, step: &mut Step<'_>, sequence: u64) {
+        let Some(source) = self.source(sequence) else { return };
+        if let Some(sending) = source.sending.as_ref().filter(|sending| sending.committed) {
+            send_step(step, &source.key, sequence, source.attempt, &sending.to, HandoverStep::Abort);
         }
     }
 

@@ -260,7 +260,7 @@ impl Trials {
     fn judge(&mut self, facts: Facts<'_>, has_new_view: bool) -> Vec<Refusal> {
         self.is_review_due = false;
         for (kind, trouble) in &mut self.troubles {
-            trouble.review(facts, kind, has_new_view);
+            trouble.review(facts, &self.successors, kind, has_new_view);
         }
         self.troubles
             .retain(|kind, trouble| trouble.failure_count() > 0 || self.successors.has_slow(kind));

@@ -9,7 +9,7 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use super::successors::Successors;
-use super::trouble::{FAILURES_OF_A_KIND, Trouble, is_moving};
+use super::trouble::{FAILURES_OF_A_KIND, Trouble, has_ceased_to_serve};
 use super::{Facts, RefusedState};
 use crate::NotReady;
 use crate::id::Kind;
@@ -238,7 +238,7 @@ impl Probation {
 
         let needs_proof = |kind: &Kind| !self.proven.contains(kind) && (evidence.is_judged)(kind);
         // After the wait, a child that defers its move is no reason to stay unready.
-        let counts = |key: &Key| until.is_some() || is_moving(site, key) || evidence.in_transit.contains(key);
+        let counts = |key: &Key| until.is_some() || has_ceased_to_serve(site, key) || evidence.in_transit.contains(key);
         awaited.retain(|kind, children| {
             children.retain(|key| is_awaited(site, placement, evidence, key) && counts(key));
             !children.is_empty() && needs_proof(kind)

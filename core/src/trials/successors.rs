@@ -24,8 +24,17 @@ pub(super) struct Successor {
     pub(super) origin: Origin,
     /// Whether the driver has announced its own verdict with [`Trial::Pending`](crate::driver::Trial).
     pub(super) awaits_report: bool,
-    /// When the running callback becomes slow. `None` while the successor waits for its predecessor.
-    slow_at: Option<Time>,
+    pace: Pace,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Pace {
+    /// The successor waits for its predecessor, or takes its state, which has a timeout.
+    Waiting,
+    Working {
+        slow_at: Time,
+    },
+    Overdue,
 }
 
 /// Where a successor's predecessor ran.
@@ -44,7 +53,7 @@ impl Successors {
             kind: kind.clone(),
             origin: Origin::OtherNode,
             awaits_report: false,
-            slow_at: None,
+            pace: Pace::Waiting,
         };
         self.all.insert(sequence, successor);
         self.callback_begins(now, sequence);
@@ -79,16 +88,21 @@ impl Successors {
     pub(crate) fn callback_begins(&mut self, now: Time, sequence: u64) {
         self.callback_ends(sequence);
         if let Some(successor) = self.all.get_mut(&sequence) {
-            successor.slow_at = Some(now + SLOW_CALLBACK);
+            successor.pace = Pace::Working { slow_at: now + SLOW_CALLBACK };
             self.slow_at.insert((now + SLOW_CALLBACK, sequence));
         }
     }
 
     /// A successor that was slow remains so until it serves, since its next callback may hang as well.
     pub(crate) fn callback_ends(&mut self, sequence: u64) {
-        if let Some(at) = self.all.get_mut(&sequence).and_then(|successor| successor.slow_at.take()) {
-            self.slow_at.remove(&(at, sequence));
+        let Some(successor) = self.all.get_mut(&sequence) else { return };
+        if let Pace::Working { slow_at } = core::mem::replace(&mut successor.pace, Pace::Waiting) {
+            self.slow_at.remove(&(slow_at, sequence));
         }
+    }
+
+    pub(super) fn runs_callback(&self, sequence: u64) -> bool {
+        self.all.get(&sequence).is_some_and(|successor| successor.pace != Pace::Waiting)
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -99,7 +113,10 @@ impl Successors {
         let (_, sequence) = *self.slow_at.first().filter(|(at, _)| *at <= now)?;
         self.callback_ends(sequence);
         self.slow.insert(sequence);
-        self.all.get(&sequence)
+
+        let successor = self.all.get_mut(&sequence)?;
+        successor.pace = Pace::Overdue;
+        Some(successor)
     }
 
     pub(super) fn has_slow(&self, kind: &Kind) -> bool {

@@ -16,7 +16,7 @@ use core::time::Duration;
 
 use smol_str::{SmolStr, format_smolstr};
 
-use super::successors::SLOW_CALLBACK;
+use super::successors::{SLOW_CALLBACK, Successors};
 use super::{Facts, RefusedState};
 use crate::NotReady;
 use crate::id::{ChildId, Kind};
@@ -57,7 +57,7 @@ pub(super) struct Trouble {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Gate {
     Open,
-    /// No untried child has tried since the gate was closed.
+    /// No untried child has failed since the gate was closed.
     NewlyClosed,
     Closed,
     /// More children have failed than a refusal can name, so only the success of a failed child opens the gate.
@@ -203,8 +203,11 @@ impl Trouble {
         }
 
         if self.retried() == Some(&key) {
-            self.pause = (self.pause * 2).min(MAX_PAUSE);
-            self.retry = Retry::Paused { until: now + self.pause };
+            self.back_off(now);
+            // Only a verdict uses up the untried child's turn.
+            if !is_known && self.gate == Gate::NewlyClosed {
+                self.gate = Gate::Closed;
+            }
         }
 
         // The failures of other kinds must not hide those that decide on this kind.
@@ -255,7 +258,7 @@ impl Trouble {
         }
     }
 
-    pub(super) fn review(&mut self, facts: Facts<'_>, kind: &Kind, has_new_view: bool) {
+    pub(super) fn review(&mut self, facts: Facts<'_>, successors: &Successors, kind: &Kind, has_new_view: bool) {
         if has_new_view {
             // The view may make other children due, or none.
             self.changed = self.failures.keys().cloned().collect();
@@ -263,7 +266,7 @@ impl Trouble {
         }
 
         self.forget_failures(facts);
-        self.advance_retry(facts, kind);
+        self.advance_retry(facts, successors, kind);
         if is_any_member_leaving(facts.site)
             && let Retry::Paused { until } = &mut self.retry
         {
@@ -288,18 +291,19 @@ impl Trouble {
         }
     }
 
-    fn advance_retry(&mut self, facts: Facts<'_>, kind: &Kind) {
+    fn advance_retry(&mut self, facts: Facts<'_>, successors: &Successors, kind: &Kind) {
         let Facts { now, site, .. } = facts;
         match &mut self.retry {
             Retry::Paused { until } if now < *until => return,
-            Retry::Open { key, review_at } if site.may_come_here(key) && now < *review_at => return,
-            Retry::Open { key, review_at } if site.may_come_here(key) && is_moving(site, key) => {
-                // A callback gets no timeout, and a second try would disturb a second child.
+            // The next try must see where the children go without this one.
+            Retry::Open { key, .. } if !site.may_come_here(key) => return self.retry = Retry::Paused { until: now },
+            Retry::Open { review_at, .. } if now < *review_at => return,
+            Retry::Open { key, review_at } if holds_try(site, successors, key) => {
                 *review_at = now + RETRY_TIMEOUT;
                 return;
             }
-            // The next try must see where the children go without this one.
-            Retry::Open { .. } => return self.retry = Retry::Paused { until: now },
+            // A successor that has started keeps its place, so its move can still succeed.
+            Retry::Open { .. } => return self.back_off(now),
             Retry::Paused { .. } | Retry::Searching => {}
         }
 
@@ -314,16 +318,14 @@ impl Trouble {
             Search::Exhausted => self.next_failed_child(facts),
         };
 
-        self.retry = match next {
-            Some(key) => {
-                self.last_tried = Some(key.clone());
-                Retry::Open { key, review_at: now + RETRY_TIMEOUT }
-            }
-            None => {
-                self.pause = (self.pause * 2).min(MAX_PAUSE);
-                Retry::Paused { until: now + self.pause }
-            }
-        };
+        let Some(key) = next else { return self.back_off(now) };
+        self.last_tried = Some(key.clone());
+        self.retry = Retry::Open { key, review_at: now + RETRY_TIMEOUT };
+    }
+
+    fn back_off(&mut self, now: Time) {
+        self.pause = (self.pause * 2).min(MAX_PAUSE);
+        self.retry = Retry::Paused { until: now + self.pause };
     }
 
     fn wants_untried_child(&self, site: &Site) -> bool {
@@ -347,9 +349,6 @@ impl Trouble {
                 && !self.has_failed(key);
             if is_untried && record.peer_rows(&site.registry).any(is_holder) && placement.would_come_here(site, key) {
                 self.search_from = RangeStart::After(key.clone());
-                if self.gate == Gate::NewlyClosed {
-                    self.gate = Gate::Closed;
-                }
                 return Search::Found(key.clone());
             }
 
@@ -380,9 +379,18 @@ fn is_any_member_leaving(site: &Site) -> bool {
     site.view.members().values().any(|seat| seat.phase == Phase::Leaving)
 }
 
-/// Whether the child's successor has started here, or its predecessor has ceased to serve.
-pub(super) fn is_moving(site: &Site, key: &Key) -> bool {
+/// Whether a try that has had its time must stay open.
+fn holds_try(site: &Site, successors: &Successors, key: &Key) -> bool {
+    match site.registry.own_row(key) {
+        // A second try would probably hang too. But a leaver's children have no other chance.
+        Some(row) => successors.runs_callback(row.sequence) && !is_any_member_leaving(site),
+        // The child would go back without its try.
+        None => has_ceased_to_serve(site, key),
+    }
+}
+
+/// Whether the child's predecessor has given its state for a cold swap, or is ending.
+pub(super) fn has_ceased_to_serve(site: &Site, key: &Key) -> bool {
     let has_ceased = |row: &Row| matches!(row.state, RowState::Stopping | RowState::Kept);
-    site.registry.own_row(key).is_some_and(|row| row.state != RowState::Running)
-        || site.registry.peer_rows(key).any(has_ceased)
+    site.registry.peer_rows(key).any(has_ceased)
 }

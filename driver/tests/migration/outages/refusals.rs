@@ -132,6 +132,35 @@ async fn a_callback_that_hangs_stops_further_moves_and_raises_a_finding() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_child_that_gives_no_state_does_not_hold_the_only_try() {
+    let config = HubConfig { migration: hot(), concurrent_moves: 1, ..config() };
+    let mut cluster = Cluster::with(config, &["n1"], 20).await;
+    cluster.inject(fault(Start, Fails).on("n2"));
+    let new = cluster.join("n2").await;
+    cluster.first(Start, "n2").await;
+
+    cluster.heal();
+    cluster.inject(fault(Start, Mishap::Takes(Duration::from_millis(100))));
+    let stubborn = cluster.first(Start, "n2").await;
+    cluster.inject(fault(Callback::Prepare, Fails).of(stubborn));
+    until("another child proves the node", || new.readiness().is_ok()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_try_that_hangs_does_not_hold_up_a_leave() {
+    let config = HubConfig { migration: cold(), concurrent_moves: 1, ..config() };
+    let mut cluster = Cluster::with(config, &["n1"], 20).await;
+    cluster.inject(fault(Begin, Hangs).on("n2"));
+    cluster.join("n2").await;
+    sleep(seconds(20)).await;
+
+    let hanging = cluster.take_diary(Begin, "n2");
+    cluster.heal();
+    cluster.inject(hanging.iter().fold(fault(Begin, Hangs), Fault::of));
+    assert_eq!(cluster.leave("n1", seconds(15)).await, hanging.len() as u64);
+}
+
+#[tokio::test(start_paused = true)]
 async fn more_failures_than_a_refusal_can_name_end_with_the_outage() {
     let config = HubConfig { migration: cold(), concurrent_moves: 400, ..config() };
     let mut cluster = Cluster::with(config, &["n1"], 700).await;

@@ -200,6 +200,20 @@ async fn callers_learn_why_a_state_waits_and_an_operator_can_drop_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn dropping_a_state_ends_the_successor_that_hangs_with_it() {
+    let mut cluster = Cluster::new(hot(), &["n1"], 12).await;
+    cluster.inject(fault(Begin, Takes(60 * MINUTE)).on("n2"));
+    cluster.join("n2").await;
+    let room = cluster.first(Begin, "n2").await;
+    sleep(seconds(10)).await;
+
+    cluster.heal();
+    cluster.hub("n1").operator().drop_state(&id(&room)).await.unwrap();
+    sleep(seconds(10)).await;
+    assert_eq!(cluster.room(&room).call(0).await, Ok(0));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_state_waits_for_ten_minutes() {
     for (minutes, count) in [(9, 7), (11, 0)] {
         let (cluster, room) = poisoned(cold()).await;
