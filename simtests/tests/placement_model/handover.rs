@@ -44,8 +44,7 @@ impl Node {
                     self.instances[child].source = Some(source);
                     self.instances[child].state = state;
                 }
-                Some(_) if hub.keeps(Rule::UsedStandbys) => self.end(hub, child),
-                Some(_) => {}
+                Some(_) => self.end(hub, child),
             }
         }
     }

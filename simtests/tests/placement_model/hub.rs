@@ -50,8 +50,6 @@ pub(crate) enum Rule {
     Succession,
     /// Handover: the new copy does not end in favour of the old copy that has committed the handover to it.
     KeepSuccessor,
-    /// Handover: a standby ends when it is offered a second state.
-    UsedStandbys,
     /// Handover, with leases: if the new copy's node is lost after the commit, the old copy resumes only once all
     /// members have confirmed the view.
     LostHeirs,

@@ -39,6 +39,7 @@ mod real;
 mod roster;
 mod scenario;
 mod scenarios;
+mod scripts;
 mod targets;
 mod trace;
 mod truth;

@@ -385,7 +385,7 @@ fn reversed_hot_move_survives_stream_restart() {
 }
 
 /// A standby may outlive the instance whose state it has taken, and then be offered the state of a later instance.
-pub(crate) fn second_source() -> Scenario {
+fn second_source() -> Scenario {
     let left = Budget { suspicions: 1, ends: 1, ..Budget::default() };
     Scenario { hub: hot().hub, budget: left, ..two_nodes() }
 }

@@ -6,13 +6,13 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::cluster::Budget;
 use crate::hub::{Hub, Rule};
-use crate::properties::{ALWAYS_THERE, DRAINED, FRESH, INTACT, LEASED, ONE, REST, STOPPED};
+use crate::properties::{ALWAYS_THERE, DRAINED, INTACT, LEASED, ONE, REST, STOPPED};
 use crate::scenario::{Action, Scenario};
 use crate::scenarios::{
     ON_N1, back_and_forth, calm, failing_callbacks, failing_callbacks_and_crash, failing_copy, hot, hot_and_back,
-    hot_between_others, move_and_drain, move_to, one_way_cut, second_source, start, stop, there_and_back, two_nodes,
-    two_pins,
+    hot_between_others, move_and_drain, move_to, one_way_cut, start, stop, there_and_back, two_nodes, two_pins,
 };
+use crate::scripts::Script;
 use crate::walks::{callbacks_under_leases, leases, restarts_under_leases, walk};
 
 fn without(rule: Rule, scenario: Scenario) -> Scenario {
@@ -86,7 +86,6 @@ fn omitted_liveness_rules_stall_the_cluster() {
         (Rule::OnItself, one_way_cut()),
         (Rule::NewStreams, two_nodes()),
         (Rule::HighestPin, two_pins()),
-        (Rule::UsedStandbys, second_source()),
         (Rule::Succession, hot_between_others()),
     ];
     assert_needed(REST, &cases);
@@ -145,8 +144,19 @@ fn omitted_rules_of_a_moves_end_lose_a_state() {
     assert_needed(INTACT, &cases);
 }
 
+/// A node returns from a lock just as the node that has taken over is cut off.
 #[test]
 fn an_unproven_state_revives() {
-    let violated = walk(without(Rule::ProvenStates, callbacks_under_leases()), 2_000_000);
-    assert_eq!(violated.map(|(property, _)| property), Some(FRESH));
+    let revives = |scenario: Scenario| {
+        let mut script = Script::new(scenario);
+        script.pass(1, true);
+        script.apply(Action::Split(0));
+        script.pass(6, true);
+        script.apply(Action::Heal);
+        script.apply(Action::Split(2));
+        script.pass(6, true);
+        script.cluster.truth.used_stale_state
+    };
+    assert!(!revives(callbacks_under_leases()));
+    assert!(revives(without(Rule::ProvenStates, callbacks_under_leases())));
 }
