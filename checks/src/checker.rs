@@ -83,6 +83,7 @@ impl Child {
             }
             Event::Granted { token } => instances.granted(token, verdict),
             Event::Serves { instance, role, token } => {
+                monitors.serves(instance);
                 let Some(start) = instances.serves(instance, (role, token), starts, verdict) else { return };
                 starts.served(start);
                 if role == Role::Active {

@@ -26,6 +26,7 @@ pub(crate) struct Monitors {
 #[derive(Debug, Default)]
 struct Fate {
     order: Option<StopReason>,
+    has_served: bool,
     was_idle: bool,
     exit: Option<ExitReason>,
 }
@@ -35,6 +36,8 @@ impl Fate {
         let Some(exit) = &self.exit else { return false };
         match (reason, self.order) {
             (EndReason::Failed(_), _) => matches!(exit, ExitReason::Error(_) | ExitReason::Killed),
+            // A successor that fails before it serves has only aborted a move, and its predecessor goes on.
+            (EndReason::Superseded, _) if !self.has_served && *exit != ExitReason::Normal => true,
             _ if matches!(exit, ExitReason::Error(_)) => false,
             (EndReason::Idle, _) => self.was_idle,
             (EndReason::Finished, order) => *exit == ExitReason::Normal || *exit == ExitReason::Shutdown && order.is_none(),
@@ -67,6 +70,10 @@ impl Monitors {
         }
     }
 
+    pub(crate) fn serves(&mut self, instance: &Pid) {
+        self.fates.entry(instance.clone()).or_default().has_served = true;
+    }
+
     pub(crate) fn observed(&mut self, instance: &Pid, event: &ChildEvent, order: Option<StopReason>) {
         let exit = match event {
             ChildEvent::Exited { reason } => Some(reason.clone()),
@@ -78,7 +85,12 @@ impl Monitors {
 
         let fate = self.fates.entry(instance.clone()).or_default();
         if fate.exit.is_none() {
-            *fate = Fate { order, was_idle: fate.was_idle || exit.is_none(), exit };
+            *fate = Fate {
+                order,
+                has_served: fate.has_served,
+                was_idle: fate.was_idle || exit.is_none(),
+                exit,
+            };
         }
     }
 
