@@ -71,6 +71,8 @@ fn failing_moves_do_not_block_others() {
         hub.concurrent_moves = 1;
         hub.stop_timeout = Duration::from_millis(500);
     });
+    // A node that confirms serving would refuse the other children, which would then stay where they are.
+    c.use_plain_drivers();
     c.boot("n1");
     c.boot("n2");
     c.settle();
