@@ -36,7 +36,8 @@ impl Site {
         let has_place = self.registry.peer_rows(key).any(may_stay);
 
         if self.view.is_owner(&subject) {
-            return !self.view.is_cordoned_for(&self.me.node, &subject) && !(self.is_paused() && has_place);
+            let stays = self.is_paused() && has_place;
+            return !stays && !self.view.is_cordoned_for(&self.me.node, &subject);
         }
         !has_place
             && self.config().distribution != Distribution::Guided
