@@ -122,6 +122,12 @@ fn order(history: &History, report: &mut Report) {
             continue;
         }
 
+        // A successor's cast to itself waits for that successor, while its call goes to the predecessor.
+        let sender = message.waiter.map(|it| &history.callbacks[it]);
+        if sender.is_some_and(|it| history.instances[it.instance].child == child && it.occasion <= Occasion::Serve) {
+            continue;
+        }
+
         let sent = latest.entry((message.node, message.waiter, child)).or_default();
         let is_awaited = |it: &Request| it.answer == Answer::Done && it.span.to <= message.span.from;
         if let Some(&earlier) = sent.iter().rfind(|it| is_awaited(&history.requests[**it]))

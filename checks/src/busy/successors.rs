@@ -70,13 +70,6 @@ impl History {
         (!has_ended && !is_removed).then_some(number)
     }
 
-    /// Whether the instance has started in order to continue another.
-    #[must_use]
-    pub fn is_successor(&self, number: usize) -> bool {
-        let instance = &self.instances[number];
-        instance.adopted.is_some() || self.predecessor(instance.child, instance.lifetime.from).is_some()
-    }
-
     /// Whether the instance was a successor in a move that was aborted, while the child's state lived on.
     pub(super) fn is_abandoned(&self, instance: &Instance) -> bool {
         if instance.serves_since.is_some() || !self.children[instance.child].hands_over {
@@ -130,8 +123,13 @@ impl History {
 
     /// Whether the instance has failed on the node that holds the child's state, so that the child had nowhere to go.
     pub(super) fn has_failed_at_home(&self, instance: &Instance) -> bool {
-        let predecessor = self.predecessor(instance.child, instance.starting().to);
-        predecessor.is_some_and(|it| self.instances[it].node == instance.node)
+        let failed_at = instance.starting().to;
+        self.predecessor(instance.child, failed_at).is_some_and(|predecessor| {
+            // Once the old node has left, the successor's node holds the state.
+            let old_node = self.instances[predecessor].node;
+            let has_left = self.nodes[old_node].leave.as_ref().is_some_and(|it| it.span.to <= failed_at);
+            old_node == instance.node || has_left
+        })
     }
 
     /// Whether the instance was slow to start, or an earlier one of its child has never served on the same node.

@@ -339,11 +339,9 @@ where
     }
 
     async fn end(&mut self, cause: &StopCause, ctx: &mut Context<Self>) {
-        // An order to stop that arrived during the first `begin_serving` has aborted the move after all.
+        // An order to stop that arrived during the first `begin_serving` ends an instance that has never served.
         let now = self.sender.record.now();
-        let is_ordered = matches!(cause, StopCause::Told(_));
-        let has_moved = self.sender.record.lock().history.is_successor(self.instance);
-        if is_ordered && has_moved && self.last_occasion() == Some(Occasion::Serve) {
+        if matches!(cause, StopCause::Told(_)) && self.last_occasion() == Some(Occasion::Serve) {
             self.change(|it| _ = it.serves_since.take_if(|since| now < *since + AT_ONCE));
         }
 
