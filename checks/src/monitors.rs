@@ -28,6 +28,8 @@ struct Fate {
     order: Option<StopReason>,
     has_served: bool,
     was_idle: bool,
+    /// Whether the instance has given a snapshot, and has not resumed since.
+    has_given_state: bool,
     exit: Option<ExitReason>,
 }
 
@@ -36,8 +38,8 @@ impl Fate {
         let Some(exit) = &self.exit else { return false };
         match (reason, self.order) {
             (EndReason::Failed(_), _) => matches!(exit, ExitReason::Error(_) | ExitReason::Killed),
-            // A successor that fails before it serves has only aborted a move, and its predecessor goes on.
-            (EndReason::Superseded, _) if !self.has_served && *exit != ExitReason::Normal => true,
+            // An instance that fails to resume leaves its state to the next one.
+            (EndReason::Moved, _) if self.has_given_state && matches!(exit, ExitReason::Error(_)) => true,
             _ if matches!(exit, ExitReason::Error(_)) => false,
             (EndReason::Idle, _) => self.was_idle,
             (EndReason::Finished, order) => *exit == ExitReason::Normal || *exit == ExitReason::Shutdown && order.is_none(),
@@ -80,17 +82,18 @@ impl Monitors {
             // A start can fail because it is stopped.
             ChildEvent::StartFailed { .. } => Some(ExitReason::Killed),
             ChildEvent::Idle => None,
+            ChildEvent::State { state: Ok(_), .. } | ChildEvent::TracedState { state: Ok(_), .. } => {
+                return self.fates.entry(instance.clone()).or_default().has_given_state = true;
+            }
+            ChildEvent::ServingBegun { result: Ok(()) } => {
+                return self.fates.entry(instance.clone()).or_default().has_given_state = false;
+            }
             _ => return,
         };
 
         let fate = self.fates.entry(instance.clone()).or_default();
         if fate.exit.is_none() {
-            *fate = Fate {
-                order,
-                has_served: fate.has_served,
-                was_idle: fate.was_idle || exit.is_none(),
-                exit,
-            };
+            *fate = Fate { order, was_idle: fate.was_idle || exit.is_none(), exit, ..*fate };
         }
     }
 

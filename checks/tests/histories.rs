@@ -59,6 +59,12 @@ const CASES: &[(Check, &str, &str, &str)] = &[
         "reported b 5 failed",
         "reported b 5 unknown",
     ),
+    (
+        Check::Monitors,
+        "monitor b 5 a1; ended a1",
+        "gave a1; panicked a1; reported b 5 moved",
+        "panicked a1; reported b 5 moved",
+    ),
     (Check::Monitors, "watch b 5; ended a1; panicked a1", "reported b 5 failed", "reported b 5 stopped"),
     (
         Check::Monitors,
@@ -177,6 +183,7 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
         [EndReason::Lost, EndReason::Stopped, EndReason::Moved, EndReason::Unknown, EndReason::Failed("no".into())];
     let [obeyed, broke] =
         [ExitReason::Shutdown, ExitReason::Error("no".into())].map(|reason| ChildEvent::Exited { reason });
+    let gave = ChildEvent::State { attempt: 0, state: Ok(Vec::new().into()), queued: Vec::new() };
     history
         .split(';')
         .map(|line| Vec::from_iter(line.split_whitespace()))
@@ -231,6 +238,7 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
                 },
                 "watch" => Event::Watch { node: &node(line[1]), request: number(2) },
                 "moved" => Event::Observed { instance: &pid(line[1]), event: &obeyed, order: Some(StopReason::Moved) },
+                "gave" => Event::Observed { instance: &pid(line[1]), event: &gave, order: None },
                 "panicked" => Event::Observed { instance: &pid(line[1]), event: &broke, order: None },
                 "frozen" => Event::Frozen { instance: &pid(line[1]) },
                 "handled" => Event::Handled { instance: &pid(line[1]), operation: number(2) },
