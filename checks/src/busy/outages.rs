@@ -33,19 +33,23 @@ pub(super) fn judge(history: &History, report: &mut Report) {
 
 /// Only a leave that says so may lose a state. A metric is not enough, and a lock keeps each state that it has taken.
 fn states(history: &History, report: &mut Report) {
-    let mut allowed = Vec::from_iter(history.leaves().map(|(_, it)| (it.span, admitted(it, |it| it.states))));
+    let mut allowed = Vec::from_iter(history.leaves().map(|(node, it)| (node, it.span, admitted(it, |it| it.states))));
     for (number, moving) in history.moved_states() {
         let instance = &history.instances[number];
         if history.is_partitioned(moving) && !has_final_snapshot(history, number) {
             continue;
         }
 
-        let mut is_kept = !history.has_lost_state(instance);
-        if !is_kept && let Some((_, left)) = allowed.iter_mut().find(|(it, left)| *left > 0 && it.overlaps(moving)) {
+        // A state that waits on another node is lost with the leave of that one.
+        let leaves = allowed.iter_mut().filter(|(_, span, left)| *left > 0 && span.overlaps(moving));
+        let leave = leaves.min_by_key(|(node, ..)| *node != instance.node);
+        let is_lost = history.has_lost_state(instance);
+        let is_accounted = !is_lost || leave.is_some();
+        if is_lost && let Some((.., left)) = leave {
             *left -= 1;
-            is_kept = true;
         }
-        report.check(STATES, is_kept, || {
+
+        report.check(STATES, is_accounted, || {
             format!("an outage costs a state: that of {}, which moves {moving}", history.name_of(number))
         });
     }

@@ -72,7 +72,8 @@ impl History {
 
     /// Whether the instance was a successor in a move that was aborted, while the child's state lived on.
     pub(super) fn is_abandoned(&self, instance: &Instance) -> bool {
-        if instance.serves_since.is_some() || !self.children[instance.child].hands_over {
+        let is_move = self.children[instance.child].hands_over && !self.is_partitioned(instance.starting());
+        if instance.serves_since.is_some() || !is_move {
             return false;
         }
 

@@ -354,6 +354,7 @@ where
             _ => End::Failed,
         });
 
+        self.change(|it| it.has_stopped = false);
         _ = self.turn(Occasion::Stop, None, None, ctx).await;
         self.change(|it| it.has_stopped = true);
     }
