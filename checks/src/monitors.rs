@@ -20,6 +20,10 @@ pub(crate) struct Monitors {
     /// The nodes whose lookups have ceased to show a start, or have shown another.
     saw_removal: BTreeSet<NodeId>,
     listed: BTreeMap<NodeId, Option<u64>>,
+    /// Whether any instance or process has ended.
+    has_past: bool,
+    /// The nodes that have first listed the child after such an end.
+    came_late: BTreeSet<NodeId>,
 }
 
 /// The facts about an instance's end, as the instance has seen them.
@@ -65,6 +69,10 @@ impl Monitors {
     }
 
     pub(crate) fn listed(&mut self, node: &NodeId, start: Option<u64>) {
+        if self.has_past && !self.listed.contains_key(node) {
+            self.came_late.insert(node.clone());
+        }
+
         let before = self.listed.insert(node.clone(), start).flatten();
         let is_replaced = before.is_some() && before != start;
         if start.is_none() || is_replaced {
@@ -91,6 +99,7 @@ impl Monitors {
             _ => return,
         };
 
+        self.has_past |= exit.is_some();
         let fate = self.fates.entry(instance.clone()).or_default();
         if fate.exit.is_none() {
             *fate = Fate { order, was_idle: fate.was_idle || exit.is_none(), exit, ..*fate };
@@ -119,7 +128,10 @@ impl Monitors {
                 !runs && fate.is_none_or(|fate| fate.explains(reason))
             }
             (None, EndReason::Moved | EndReason::Superseded | EndReason::Locked) => false,
-            (None, EndReason::Unknown) => self.listed.get(node).is_none_or(Option::is_none),
+            // A watch may have moved to a node that has never listed the followed instance.
+            (None, EndReason::Unknown) => {
+                self.listed.get(node).is_none_or(Option::is_none) || self.came_late.contains(node)
+            }
             // A stop between two instances ends none. After faults, a node may also have missed the last instance.
             (None, EndReason::Stopped) => {
                 let has_finished = self.fates.values().any(|fate| fate.explains(&EndReason::Finished));
@@ -165,5 +177,7 @@ impl Monitors {
         self.open.retain(|(watcher, _), _| watcher != node);
         self.lost_sight.remove(node);
         self.listed.remove(node);
+        self.came_late.remove(node);
+        self.has_past = true;
     }
 }

@@ -146,13 +146,28 @@ pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, 
     let mut leaves = history.leaves().map(|(_, leave)| leave);
     let is_forced = leaves.any(|it| (!it.has_taker || it.has_timed_out()) && it.span.widened(NEWS).overlaps(span));
     match reason {
-        Reason::Removed | Reason::Unknown => is_removed,
+        Reason::Removed => is_removed,
+        Reason::Unknown => is_removed || has_missed_end(history, watcher, watch),
         Reason::Finished => has_ended(&[End::Finished]),
         Reason::Failed => has_ended(&[End::Failed, End::FailedToStart, End::FailedToResume]),
         Reason::Left => is_forced || has_ended(&[End::Left]),
         // A node that cannot learn the reason in time reports any end so.
         Reason::Lost => is_forced || is_removed || has_ended(&[End::Left, End::Finished, End::Failed]),
     }
+}
+
+/// Whether a followed instance was gone before the watcher's process can have known it. That process began after a
+/// leave of its name.
+fn has_missed_end(history: &History, watcher: &Instance, watch: Watch) -> bool {
+    let name = &history.nodes[watcher.node].name;
+    let mut earlier = history
+        .leaves()
+        .filter(|(node, _)| *node < watcher.node && history.nodes[*node].name == *name);
+    let has_restarted = earlier.next().is_some();
+    has_restarted
+        && watch
+            .instances(history)
+            .any(|(_, it)| it.lifetime.to <= watcher.lifetime.from + NEWS)
 }
 
 /// Whether the manual allows a gap at `at`, for a subscriber that had all events of `child` until `since`.
