@@ -1,6 +1,6 @@
 //! Nothing vanishes: each message, state, callback and task is done, refused to its sender, or in an account.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::history::*;
@@ -131,7 +131,7 @@ fn order(history: &History, report: &mut Report) {
         let sent = latest.entry((message.node, message.waiter, child)).or_default();
         let is_awaited = |it: &Request| it.answer == Answer::Done && it.span.to <= message.span.from;
         if let Some(&earlier) = sent.iter().rfind(|it| is_awaited(&history.requests[**it]))
-            && !history.is_partitioned(history.requests[earlier].queued())
+            && !may_lose_order(history, child, history.requests[earlier].queued())
         {
             let is_in_order = history.requests[earlier].handler < Some(handler);
             report.check(Topic(Promise::Accounted, Subject::Order), is_in_order, || {
@@ -140,6 +140,13 @@ fn order(history: &History, report: &mut Report) {
         }
         sent.push(number);
     }
+}
+
+/// A child that fails during a move goes on without handover. Such a move keeps no order if it changes its target.
+fn may_lose_order(history: &History, child: usize, span: Span) -> bool {
+    let new = history.instances_of(child).filter(|(_, it)| span.contains(it.lifetime.from));
+    let targets = BTreeSet::from_iter(new.map(|(_, it)| it.node));
+    history.is_partitioned(span) || targets.len() > 1 && history.is_interrupted(child, span)
 }
 
 fn states(history: &History, report: &mut Report) {

@@ -287,7 +287,7 @@ impl Operator<'_> {
     }
 }
 
-fn readiness(hub: &Hub) -> Readiness {
+pub(super) fn readiness(hub: &Hub) -> Readiness {
     match hub.readiness().map_err(NotReady::code) {
         Ok(()) => Readiness::Ready,
         Err("trying_states" | "cannot_start" | "undecodable_states") => Readiness::Unproven,

@@ -8,10 +8,11 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use process_hub::leaving::leave_without_signals;
 use process_hub::{Child as _, NodeHandle, NodeOptions};
-use process_hub_checks::busy::{Child, History, Leave, Losses, Span, Verb};
+use process_hub_checks::busy::{Child, History, Leave, Losses, Readiness, Span, Verb};
 use process_hub_madsim::{Cluster, note};
 
 use super::child::{Keeper, with_kind};
+use super::incident::readiness;
 use super::plan::{Act, Dice, Finale, Plan};
 use super::record::Record;
 use super::requests::Sender;
@@ -20,6 +21,8 @@ use super::requests::Sender;
 pub(super) const CLIENTS: usize = 4;
 /// Longer than any timer or task, and than the delivery of an event or a report.
 const SILENCE: Duration = Duration::from_millis(3_500);
+/// How long the operator waits for a new node to prove itself.
+const PROOF_AWAITED: Duration = Duration::from_secs(90);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Operator<'a> {
@@ -298,9 +301,17 @@ impl Operator<'_> {
 
     async fn join(&self, machine: usize) {
         self.cluster.restart(machine);
+
+        // Successors that keep failing leave the node without proof, for as long as the children are busy.
+        let deadline = self.record.now() + PROOF_AWAITED;
+        let has_joined = |hub: &process_hub::Hub| match readiness(hub) {
+            Readiness::Ready => true,
+            Readiness::Unproven => self.record.now() > deadline,
+            Readiness::Absent => false,
+        };
         let is_ready = || {
             let hubs = self.cluster.node(machine).hubs();
-            !hubs.is_empty() && hubs.iter().all(|hub| hub.readiness().is_ok() && hub.members().len() > 1)
+            !hubs.is_empty() && hubs.iter().all(|hub| has_joined(hub) && hub.members().len() > 1)
         };
         self.cluster.until("the node has joined", is_ready).await;
     }
