@@ -58,7 +58,7 @@ fn ready_by_proof(history: &History, node: usize, hub: usize, report: &mut Repor
             .iter()
             .filter(|it| it.node == node && it.lifetime.from < recent.from);
         let unproven = moves.find(|it| {
-            let is_move = history.predecessor(it.child, it.lifetime.from).is_some();
+            let is_move = history.comes_from_service(it);
             // An ordinary move to a node that is ready already does not make its probes flicker.
             let counts = it.lifetime.from + STEP < first.from || history.is_in_trouble(it, recent.from);
             is_move && counts && !history.has_proof(node, it.child, so_far) && is_held(it.child, it.lifetime.from)

@@ -112,6 +112,18 @@ impl History {
         failures
     }
 
+    /// Whether the instance continues one that served. A child without handover that has only been starting since is
+    /// like a new one.
+    pub(super) fn comes_from_service(&self, instance: &Instance) -> bool {
+        self.predecessor(instance.child, instance.lifetime.from)
+            .is_some_and(|predecessor| {
+                let is_between =
+                    |number: usize, it: &Instance| number > predecessor && it.lifetime.from < instance.lifetime.from;
+                let mut others = self.instances_of(instance.child).filter(|(number, it)| is_between(*number, it));
+                self.children[instance.child].hands_over || others.all(|(_, it)| it.node == instance.node)
+            })
+    }
+
     /// Whether a callback of the successor has failed by `at`, or has taken too long by then.
     pub(super) fn is_in_trouble(&self, instance: &Instance, at: Time) -> bool {
         let so_far = Span { from: Time::ZERO, to: at };
