@@ -16,6 +16,8 @@ const SECOND: Duration = Duration::from_secs(1);
 struct Trouble {
     start_fails_on: Option<String>,
     start_takes: Duration,
+    /// A room on this node fails to begin serving, and then calls its own name in `stop`.
+    begin_serving_fails_on: Option<String>,
     begin_serving_takes: Duration,
 }
 
@@ -26,6 +28,10 @@ struct Room(u32);
 
 fn trouble(ctx: &Context<Room>) -> Trouble {
     ctx.resource::<Arc<Shared>>().unwrap().lock().unwrap().clone()
+}
+
+fn fails_to_begin(ctx: &Context<Room>) -> bool {
+    trouble(ctx).begin_serving_fails_on.as_deref() == Some(ctx.hub().member().node.as_str())
 }
 
 impl Child for Room {
@@ -46,6 +52,15 @@ impl Child for Room {
 
     async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
         ctx.sleep(trouble(ctx).begin_serving_takes).await;
+        if fails_to_begin(ctx) {
+            ctx.fail(ChildError::new("the database is away"));
+        }
+    }
+
+    async fn stop(&mut self, _: StopCause, ctx: &mut Context<Self>) {
+        if fails_to_begin(ctx) {
+            _ = ctx.hub().child_ref::<Room>("room").unwrap().call(0).await;
+        }
     }
 
     async fn handle(&mut self, amount: u32, _: &mut Context<Self>) -> u32 {
@@ -156,5 +171,20 @@ fn a_cast_is_confirmed_however_long_a_successor_takes() {
 
         cluster.sleep(15 * SECOND).await;
         assert_eq!(room(&cluster, old).call(0).await, Ok(9));
+    });
+}
+
+#[test]
+fn the_stop_of_a_failed_successor_does_not_wait_for_the_frozen_predecessor() {
+    let hot = simulation().hub(|config| config.migration = Migration::hot_swap().with_handover());
+    hot.run(|cluster| async move {
+        let owner = start_away_from_owner(&cluster).await;
+        let begin_serving_fails_on = Some(cluster.hub(owner).member().node.to_string());
+        set_trouble(&cluster, Trouble { begin_serving_fails_on, ..Trouble::default() });
+        cluster.hub(owner).operator().undrain().await.unwrap();
+
+        cluster.sleep(SECOND / 2).await;
+        assert_eq!(room(&cluster, owner).with_timeout(2 * SECOND).call(0).await, Ok(7));
+        set_trouble(&cluster, Trouble::default());
     });
 }

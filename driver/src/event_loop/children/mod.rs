@@ -90,6 +90,8 @@ struct Instance {
     kind_index: u32,
     has_started: bool,
     is_standby: bool,
+    /// Whether the instance was asked to begin serving at the end of a move.
+    has_begun: bool,
     token_counter: u64,
     /// The number of the handover attempt for which the instance is frozen. Cleared when the instance serves again.
     frozen_attempt: Option<u32>,
@@ -304,6 +306,7 @@ impl Children {
             kind_index: shared.kinds.position(&spec.kind),
             has_started: false,
             is_standby: standby,
+            has_begun: false,
             token_counter: token.counter,
             frozen_attempt: None,
             is_snapshot_unreported: false,
@@ -401,6 +404,7 @@ impl Children {
     /// Lets a standby or frozen instance run `begin_serving`.
     pub(crate) fn begin_serving(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
+            instance.has_begun = true;
             instance.frozen_attempt = None;
             instance.token_counter = token.counter;
             instance.mailbox.begin(token);

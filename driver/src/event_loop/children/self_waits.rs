@@ -98,7 +98,9 @@ impl Children {
         if options.is_call {
             // A successor serves only after `accept_handover`, and in a cold move only after its predecessor's `stop`.
             let view = &local.hub.shared().view;
-            let is_adopting = instance.is_standby && instance.has_started && instance.stop_deadlines.is_none();
+            // Once a successor has run `begin_serving`, its predecessor resumes only after that successor's `stop`.
+            let holds_up_predecessor = instance.stop_deadlines.is_none() || instance.has_begun;
+            let is_adopting = instance.is_standby && instance.has_started && holds_up_predecessor;
             let is_single = core.config().redundancy == Redundancy::Singularity && view.declared(to.id()).is_some();
             let serving = view.pid(to.id());
             let awaits_successor = match to {
