@@ -20,6 +20,10 @@ pub(crate) struct Monitors {
     /// The nodes whose lookups have ceased to show a start, or have shown another.
     saw_removal: BTreeSet<NodeId>,
     listed: BTreeMap<NodeId, Option<u64>>,
+    /// Whether any instance or process has ended.
+    has_past: bool,
+    /// The nodes that have first listed the child after such an end.
+    came_late: BTreeSet<NodeId>,
 }
 
 /// The facts about an instance's end, as the instance has seen them.
@@ -28,6 +32,8 @@ struct Fate {
     order: Option<StopReason>,
     has_served: bool,
     was_idle: bool,
+    /// Whether the instance has given a snapshot, and has not resumed since.
+    has_given_state: bool,
     exit: Option<ExitReason>,
 }
 
@@ -36,8 +42,8 @@ impl Fate {
         let Some(exit) = &self.exit else { return false };
         match (reason, self.order) {
             (EndReason::Failed(_), _) => matches!(exit, ExitReason::Error(_) | ExitReason::Killed),
-            // A successor that fails before it serves has only aborted a move, and its predecessor goes on.
-            (EndReason::Superseded, _) if !self.has_served && *exit != ExitReason::Normal => true,
+            // An instance that fails to resume leaves its state to the next one.
+            (EndReason::Moved, _) if self.has_given_state && matches!(exit, ExitReason::Error(_)) => true,
             _ if matches!(exit, ExitReason::Error(_)) => false,
             (EndReason::Idle, _) => self.was_idle,
             (EndReason::Finished, order) => *exit == ExitReason::Normal || *exit == ExitReason::Shutdown && order.is_none(),
@@ -63,6 +69,10 @@ impl Monitors {
     }
 
     pub(crate) fn listed(&mut self, node: &NodeId, start: Option<u64>) {
+        if self.has_past && !self.listed.contains_key(node) {
+            self.came_late.insert(node.clone());
+        }
+
         let before = self.listed.insert(node.clone(), start).flatten();
         let is_replaced = before.is_some() && before != start;
         if start.is_none() || is_replaced {
@@ -80,17 +90,19 @@ impl Monitors {
             // A start can fail because it is stopped.
             ChildEvent::StartFailed { .. } => Some(ExitReason::Killed),
             ChildEvent::Idle => None,
+            ChildEvent::State { state: Ok(_), .. } | ChildEvent::TracedState { state: Ok(_), .. } => {
+                return self.fates.entry(instance.clone()).or_default().has_given_state = true;
+            }
+            ChildEvent::ServingBegun { result: Ok(()) } => {
+                return self.fates.entry(instance.clone()).or_default().has_given_state = false;
+            }
             _ => return,
         };
 
+        self.has_past |= exit.is_some();
         let fate = self.fates.entry(instance.clone()).or_default();
         if fate.exit.is_none() {
-            *fate = Fate {
-                order,
-                has_served: fate.has_served,
-                was_idle: fate.was_idle || exit.is_none(),
-                exit,
-            };
+            *fate = Fate { order, was_idle: fate.was_idle || exit.is_none(), exit, ..*fate };
         }
     }
 
@@ -116,7 +128,10 @@ impl Monitors {
                 !runs && fate.is_none_or(|fate| fate.explains(reason))
             }
             (None, EndReason::Moved | EndReason::Superseded | EndReason::Locked) => false,
-            (None, EndReason::Unknown) => self.listed.get(node).is_none_or(Option::is_none),
+            // A watch may have moved to a node that has never listed the followed instance.
+            (None, EndReason::Unknown) => {
+                self.listed.get(node).is_none_or(Option::is_none) || self.came_late.contains(node)
+            }
             // A stop between two instances ends none. After faults, a node may also have missed the last instance.
             (None, EndReason::Stopped) => {
                 let has_finished = self.fates.values().any(|fate| fate.explains(&EndReason::Finished));
@@ -162,5 +177,7 @@ impl Monitors {
         self.open.retain(|(watcher, _), _| watcher != node);
         self.lost_sight.remove(node);
         self.listed.remove(node);
+        self.came_late.remove(node);
+        self.has_past = true;
     }
 }
