@@ -8,7 +8,6 @@ use crate::migration::STATE_WAITS;
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
 use crate::trials::{Facts, FailedIn};
-use crate::wire::version::REFUSALS_SINCE;
 
 impl Hub {
     /// Handles the failure of an instance that may be a successor. Call this before the instance's row changes: the
@@ -27,13 +26,8 @@ impl Hub {
             self.let_state_wait(step, key, sequence, reason.clone());
         }
 
-        if self.trials.record_failure(step.now, &self.site, sequence, at, reason.clone()) {
+        if self.trials.record_failure(step.now, &self.site, sequence, at, reason) {
             reached!(SuccessorRefused);
-            // Older members know only the report that lasts until this node restarts.
-            if self.site.protocol() < REFUSALS_SINCE && at == FailedIn::LaterCallback {
-                self.placement
-                    .report_unreadable(step, &self.site, &mut self.outbox, &key.id, reason);
-            }
             self.review_trials(step);
         }
     }

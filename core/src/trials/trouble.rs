@@ -283,7 +283,7 @@ impl Trouble {
 
             // The next complete view reviews all failures again.
             let may_be_due = !site.view.is_complete() || site.may_come_here(&key);
-            // Beside older members a failure is reported for good, so no try could ever end it.
+            // The report of unreadable arguments lasts, so no try could ever end this failure.
             let may_try_again = placement.can_read(site, &site.me.node, &key);
             if !(is_same_start && may_be_due && may_try_again) {
                 self.failures.remove(&key);
