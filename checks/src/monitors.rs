@@ -42,6 +42,8 @@ impl Fate {
         let Some(exit) = &self.exit else { return false };
         match (reason, self.order) {
             (EndReason::Failed(_), _) => matches!(exit, ExitReason::Error(_) | ExitReason::Killed),
+            // A successor that fails before it serves has only aborted a move, and its predecessor goes on.
+            (EndReason::Superseded, _) if !self.has_served && *exit != ExitReason::Normal => true,
             // An instance that fails to resume leaves its state to the next one.
             (EndReason::Moved, _) if self.has_given_state && matches!(exit, ExitReason::Error(_)) => true,
             _ if matches!(exit, ExitReason::Error(_)) => false,
