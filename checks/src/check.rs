@@ -64,7 +64,8 @@ pub enum Check {
     /// No awaited message overtakes a cast that its sender's node had seen confirmed. Premise: only planned acts, and
     /// handover.
     Ordered,
-    /// A state arrives with the belongings that were packed with it. Premise: all nodes speak protocol 8.
+    /// A state arrives with the belongings that were packed with it, though the marks of watches may have advanced.
+    /// Premise: all nodes speak protocol 8.
     Whole,
 }
 

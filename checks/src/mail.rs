@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use process_hub_core::driver::Belongings;
 use process_hub_core::id::{NodeId, Pid};
+use process_hub_core::monitor::{WatchFrom, WatchList};
 
 use crate::calls::Calls;
 use crate::check::{Check, Verdict};
@@ -80,7 +81,9 @@ impl Mail {
                 let packed = self.packed.get(&snapshot);
                 let text = || format!("a state arrives with {belongings:?}, and was packed with {packed:?}");
                 let is_same = packed.is_some_and(|it| {
-                    it.timers == belongings.timers && it.watches == belongings.watches && it.events == belongings.events
+                    it.timers == belongings.timers
+                        && it.events == belongings.events
+                        && are_same_watches(&it.watches, &belongings.watches)
                 });
                 verdict.check(Check::Whole, is_same, text);
             }
@@ -142,5 +145,37 @@ impl Mail {
             let text = || format!("{unhandled} casts up to {operation} are never handled, and {dropped} are counted");
             verdict.check(Check::Counted, unhandled <= dropped, text);
         }
+    }
+}
+
+/// The old node advances the marks of packed watches to the instances that run at the snapshot. Nothing else may differ.
+fn are_same_watches(packed: &[u8], arrived: &[u8]) -> bool {
+    let (Ok(before), Ok(after)) = (WatchList::<()>::unpack(packed), WatchList::<()>::unpack(arrived)) else {
+        return packed == arrived;
+    };
+
+    before.len() == after.len()
+        && before.iter().zip(&after).all(|pair| match pair {
+            ((name, Some(WatchFrom::Mark(old))), (same, Some(WatchFrom::Mark(new)))) => name == same && old <= new,
+            (old, new) => old == new,
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::are_same_watches;
+
+    /// A packed watch of the hub `test`, whose mark has this token.
+    fn watch(child: &str, token: u8) -> Vec<u8> {
+        [b"\x04test\x03", child.as_bytes(), b"\x01\x02\x01", &[token]].concat()
+    }
+
+    #[test]
+    fn a_move_may_only_advance_the_marks_of_watches() {
+        assert!(are_same_watches(&watch("ann", 1), &watch("ann", 2)));
+        assert!(!are_same_watches(&watch("ann", 2), &watch("ann", 1)));
+        assert!(!are_same_watches(&watch("ann", 1), &watch("bob", 1)));
+        assert!(!are_same_watches(&watch("ann", 1), b""));
+        assert!(!are_same_watches(b"one form", b"another form"));
     }
 }
