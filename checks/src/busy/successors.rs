@@ -1,4 +1,4 @@
-//! What a history says about successors, and about the nodes on which they fail.
+//! Queries of a history about successors, and about the nodes on which they fail.
 
 use std::time::Duration;
 

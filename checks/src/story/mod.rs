@@ -18,7 +18,7 @@ pub use self::excerpt::{Excerpt, choose};
 /// The maximum length of a line, in characters.
 const MAX_LINE_CHARS: usize = 500;
 
-/// What a line is about.
+/// The subject of a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LineKind {
     /// An injected fault.
@@ -58,7 +58,7 @@ pub struct Line {
     pub event: usize,
     /// The time since the run began.
     pub at: Duration,
-    /// What the line is about.
+    /// The subject of the line.
     pub kind: LineKind,
     /// The sentence. One about a child begins with "CHILD on NODE".
     pub text: String,

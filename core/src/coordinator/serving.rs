@@ -105,7 +105,7 @@ impl Hub {
 
     fn complete_move(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         // A partition during the callback may have let the predecessor resume. This copy has handled nothing yet.
-        if self.migrations.has_serving_rival(&self.site, key, sequence) {
+        if self.migrations.has_other_serving_copy(&self.site, key, sequence) {
             reached!(SuccessorOvertaken);
             return self.abort_standby(step, key, sequence);
         }

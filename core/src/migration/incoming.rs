@@ -526,7 +526,7 @@ impl Migrations {
     }
 
     /// Whether a copy on another member serves, other than the frozen predecessor of the standby `sequence`.
-    pub(crate) fn has_serving_rival(&self, site: &Site, key: &Key, sequence: u64) -> bool {
+    pub(crate) fn has_other_serving_copy(&self, site: &Site, key: &Key, sequence: u64) -> bool {
         let serves = |row: &Row| {
             row.state == RowState::Running
                 && !self.is_successor_of(sequence, &site.with_pid_boot(&site.target(row)), row.token)

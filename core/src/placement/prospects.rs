@@ -13,7 +13,7 @@ use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::view::ViewMember;
 
-/// What could give a leaving node's child a taker, when its home has found none.
+/// The reason why a leaving node's child may still get a taker, when its home has found none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Prospect {
     /// A member could run the child. Such a member has failed on the kind, and keeps trying.

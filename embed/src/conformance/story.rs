@@ -22,7 +22,7 @@ pub(super) struct Story {
     children: BTreeSet<ChildId>,
 }
 
-/// What an instance does. A number counts the messages that went into a state.
+/// An action of an instance. A number counts the messages that went into a state.
 pub(super) enum Action<'a> {
     Starts,
     FailsToStart(&'a str),

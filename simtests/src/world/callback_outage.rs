@@ -34,7 +34,7 @@ pub(crate) enum Failure {
     },
 }
 
-/// What is wrong on the nodes of an outage.
+/// The fault on the nodes of an outage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     Callbacks(Vec<Callback>, Failure),

@@ -1,4 +1,4 @@
-//! What a successor may do before it serves.
+//! The actions of a successor before it serves.
 
 use driver::core::spec::Restart;
 use tokio::time::{Instant, timeout};

@@ -26,7 +26,7 @@ const NEW_FOR: u64 = 61 * SECOND;
 /// How long an operator waits for a new node at most, before the roll halts.
 const PROBE_TIMEOUT: u64 = 20 * SECOND;
 
-/// What the operators do during the outage.
+/// The operators' actions during the outage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Scene {
     Join,

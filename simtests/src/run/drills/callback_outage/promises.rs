@@ -1,4 +1,4 @@
-//! What callers and operators may expect during an outage of callbacks, and afterwards: guarantee 21a. The checks read
+//! The promises to callers and operators during an outage of callbacks, and afterwards: guarantee 21a. The checks read
 //! replies, readiness, the accounts of leaves, and where instances run.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +34,7 @@ const TIME_TO_RECOVER: u64 = 60 * SECOND;
 const EARLY_TRIES: u64 = 10;
 const LONG_BACK_OFF: u64 = 20 * SECOND;
 
-/// What the callers and operators know.
+/// The facts that the callers and operators know.
 pub(super) struct Promises {
     pub(super) hosts: Vec<HostId>,
     /// The children that the drill has started. None of those is pinned, unless `has_pins`.
@@ -59,7 +59,7 @@ struct Child {
     was_stranded: bool,
 }
 
-/// What the probes have shown of one process.
+/// The results of the probes of one process.
 #[derive(Default)]
 struct Probes {
     incarnation: u32,
