@@ -79,7 +79,9 @@ impl History {
     pub(super) fn waits(&self, child: usize) -> Vec<Span> {
         let is_wait = |pause: &Pause| {
             let mut callbacks = self.callbacks_of(child);
-            let has_failure = callbacks.any(|(_, it)| it.has_failed && it.span.overlaps(pause.span));
+            // A node cuts `accept_handover` off at its timeout.
+            let has_failed = |it: &Callback| it.has_failed || it.is_cut && it.occasion == Occasion::Accept;
+            let has_failure = callbacks.any(|(_, it)| has_failed(it) && it.span.overlaps(pause.span));
             (has_failure || self.is_in_outage(pause.span)) && !self.has_way_back(*pause)
         };
         self.pauses(child).into_iter().filter(is_wait).map(|it| it.span).collect()
