@@ -130,6 +130,9 @@ impl Sender {
             match got {
                 Ok(()) => Answer::Done,
                 Err(GetOrStartError::Timeout(_)) => Answer::TimedOut,
+                Err(GetOrStartError::Failed { reason, .. }) if reason.starts_with("its state waits") => {
+                    Answer::StateWaits
+                }
                 Err(GetOrStartError::Closed(_)) => Answer::Closed,
                 Err(GetOrStartError::SelfWait(_)) => Answer::SelfWait,
                 Err(error) => failed(&error, true),
@@ -145,6 +148,7 @@ impl Sender {
             match hub.child(&self.plan.children[child].id).change_metadata(change).await {
                 Ok(()) => Answer::Done,
                 Err(MetadataError::Closed(_) | MetadataError::Refused(MetadataRefusal::Leaving)) => Answer::Closed,
+                Err(MetadataError::Refused(MetadataRefusal::Unconfirmed(_))) => Answer::TimedOut,
                 Err(error) => failed(&error, true),
             }
         };
