@@ -20,9 +20,9 @@ pub(crate) struct Outage {
     former_member_terms: SmallMap<Member, u32>,
     /// When the wait for missing members ends; `None` while the hub has no quorum.
     wait_until: Option<Time>,
-    /// The children that use handover and had an instance or a kept state on a lost member. Each has that member's name
-    /// and the id of the request that started the child.
-    lost_children: BTreeMap<Key, (NodeId, Dot)>,
+    /// The children that use handover and had an instance or a kept state on a lost member. Each has the names of
+    /// those members, of which a move leaves two, and the ids of the requests that started the child.
+    lost_children: BTreeMap<Key, SmallMap<NodeId, Dot>>,
     has_delayed_start: bool,
 }
 
@@ -54,25 +54,23 @@ impl Migrations {
     /// Records that a lost member had an instance of a child, and so may still have the child's state.
     pub(crate) fn note_lost_claim(&mut self, site: &Site, key: &Key, row: &Row) {
         if (!site.view.is_complete() || self.outage.is_ongoing()) && site.move_settings(key).hands_over {
-            self.outage
-                .lost_children
-                .insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
+            let holders = self.outage.lost_children.entry(key.clone()).or_default();
+            holders.insert(site.registry.node_of(row).clone(), row.dot());
         }
     }
 
-    /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
+    /// Whether the start of a child that no current member has must wait for a member that had it before the outage.
     pub(crate) fn awaits_return(&mut self, site: &Site, work: &mut Work, key: &Key) -> bool {
         let outage = &mut self.outage;
-        let Some((node, dot)) = outage.lost_children.get(key) else { return false };
+        let Some(holders) = outage.lost_children.get(key) else { return false };
         if !outage.is_ongoing() {
             return false;
         }
 
-        let is_unclaimed = |record: &Record| {
-            record.winner().is_some_and(|start| start.dot == *dot)
-                && record.rows().iter().all(|row| !site.registry.is_visible(row.host))
-        };
-        let waits = !site.view.members().contains_key(node) && site.registry.record(key).is_some_and(is_unclaimed);
+        let is_unclaimed = |record: &&Record| record.rows().iter().all(|row| !site.registry.is_visible(row.host));
+        let start = site.registry.record(key).filter(is_unclaimed).and_then(Record::winner);
+        let is_away = |node: &NodeId| !site.view.members().contains_key(node);
+        let waits = start.is_some_and(|start| holders.iter().any(|(node, dot)| *dot == start.dot && is_away(node)));
         outage.has_delayed_start |= waits;
 
         if waits {

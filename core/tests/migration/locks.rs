@@ -370,3 +370,22 @@ fn closing_a_locked_hub_reports_its_states() {
     world.input("n5", HubInput::Close);
     assert_eq!(lost(&world), count);
 }
+
+#[test]
+fn a_child_waits_for_the_node_with_its_state_although_its_standby_has_returned() {
+    for holder in ALL {
+        for standby in ALL.into_iter().filter(|it| *it != holder) {
+            let mut world = working("cold:handover");
+            let child = on(&world, &[holder]).remove(0);
+            world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { .. }));
+            migrate(&mut world, &child, standby);
+
+            cut_all(&mut world, 10_000);
+            world.loses = None;
+            connect(&mut world, &Vec::from_iter(ALL.into_iter().filter(|it| *it != holder)));
+            world.run_for(3_000);
+            heal(&mut world, CHILDREN);
+            assert_eq!((children_without_state(&world), lost(&world)), (vec![], 0), "{holder} to {standby}");
+        }
+    }
+}
