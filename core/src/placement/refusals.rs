@@ -241,6 +241,10 @@ impl Placement {
         joined_peers(site).any(is_older) || site.view.is_complete() && self.has_untroubled_peer(site)
     }
 
+    pub(crate) fn has_troubled_peer(&self) -> bool {
+        !self.refusals.troubled_peers.is_empty()
+    }
+
     pub(crate) fn has_untroubled_peer(&self, site: &Site) -> bool {
         joined_peers(site).any(|(node, _)| !self.refusals.troubled_peers.contains(node))
     }

@@ -251,7 +251,8 @@ impl Trials {
         }
 
         let has_begun = self.probation.begin_if(now, is_ready);
-        let is_due = has_begun || has_new_view || self.deadline().is_some_and(|at| at <= now);
+        let must_warn = self.probation.must_warn(facts.placement);
+        let is_due = has_begun || has_new_view || must_warn || self.deadline().is_some_and(|at| at <= now);
         let refusals = is_due.then(|| self.judge(facts, has_new_view));
         self.probation.count_ready_time(facts);
         refusals

@@ -79,8 +79,10 @@ impl Probation {
             (Stage::Ahead, _) => Some(NotReady::TryingStates),
             // If all nodes share a fault, one of them must still take the callers' requests.
             (_, Some((_, why))) => placement.has_ready_peer(site).then_some(*why),
-            // A member with refusals may be counting on this node to be ready.
-            (Stage::Trying { .. }, None) => placement.has_untroubled_peer(site).then_some(NotReady::TryingStates),
+            (Stage::Trying { .. }, None) => {
+                let has_other = placement.has_untroubled_peer(site) || placement.has_ready_peer(site);
+                has_other.then_some(NotReady::TryingStates)
+            }
             (Stage::Young { .. } | Stage::Over, None) => None,
         }
     }
@@ -188,6 +190,24 @@ impl Probation {
         });
         self.complaint = self.find_complaint(evidence);
         self.await_first_moves(facts, evidence);
+
+        if self.must_warn(facts.placement) {
+            self.complaint = self.kind_on_trial(evidence).map(|kind| (kind, NotReady::TryingStates));
+        }
+    }
+
+    /// A member with refusals counts on each member without any to be ready. So beside such a member, a node that awaits
+    /// its proof must say so.
+    pub(super) fn must_warn(&self, placement: &Placement) -> bool {
+        self.is_trying() && self.complaint.is_none() && placement.has_troubled_peer()
+    }
+
+    fn kind_on_trial(&self, evidence: &Evidence<'_>) -> Option<Kind> {
+        let Stage::Trying { awaited, .. } = &self.stage else { return None };
+        let mut kinds = awaited.keys().chain(evidence.successors.arriving_kinds());
+        kinds
+            .find(|kind| !self.proven.contains(*kind) && (evidence.is_judged)(kind))
+            .cloned()
     }
 
     /// Samples the due children in one slice of the registry.

@@ -201,3 +201,28 @@ async fn an_accepted_loss_lets_a_cold_state_expire_after_its_ttl() {
     cluster.assert_no_trace().await;
     assert_eq!(cluster.lost_rooms().await, cluster.running_on("n2"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_new_node_awaits_its_proof_beside_nodes_that_all_have_refusals() {
+    let mut cluster = Cluster::new(cold(), &["n1", "n2"], 30).await;
+    cluster.start::<false>(0..12).await;
+    sleep(MINUTE * 2).await;
+
+    // Each old node fails on a room that the other one sends.
+    for (from, to) in [("n1", "n2"), ("n2", "n1")] {
+        let running = cluster.hub(from).children().local().running();
+        let room = running
+            .iter()
+            .map(|(id, _)| id)
+            .find(|id| id.as_str().starts_with("room"))
+            .unwrap();
+        cluster.inject(fault(Accept, Fails).on(to).of(room.as_str()));
+        let operator = cluster.hub(from).operator();
+        operator.migrate(room, &to.parse().unwrap(), seconds(2)).await.unwrap_err();
+    }
+
+    cluster.inject(fault(Start, Takes(seconds(2))).on("n3"));
+    let new = cluster.join("n3").await;
+    assert!(is_never_ready(&new, Duration::from_millis(1_500)).await);
+    assert!(!is_never_ready(&new, seconds(5)).await);
+}
