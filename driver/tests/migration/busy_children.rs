@@ -50,6 +50,7 @@ enum Act {
     CallGroup,
     /// Works for 200 ms first.
     Later(Box<Act>),
+    Each(Vec<Act>),
     Get(String),
     Task(Duration),
     CancelledTask,
@@ -106,6 +107,11 @@ impl Busy {
             Act::Later(act) => {
                 ctx.sleep(200 * MS).await;
                 Box::pin(self.act(*act, ctx)).await;
+            }
+            Act::Each(acts) => {
+                for act in acts {
+                    Box::pin(self.act(act, ctx)).await;
+                }
             }
             Act::Get(other) => note(format!("{:?}", hub.get_or_start::<Busy>(other, None).await)),
             Act::Task(span) => ctx.spawn(ctx.sleep(span), |busy, (), _| busy.done += 1),
@@ -514,6 +520,17 @@ async fn a_call_to_the_own_name_in_stop_does_not_wait_for_the_successor() {
     pair.cast(0, Act::InStop(Act::Call("c0".into()).into())).await;
     pair.leave().await;
     assert!(matches!(&notes()[..], [call, _] if call.contains("would wait for itself")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_from_stop_to_the_successor_follows_an_earlier_cast() {
+    let pair = Pair::new(Migration::hot_swap().with_handover(), 1).await;
+    let acts = vec![Act::Cast("c0".into()), Act::Call("c0".into())];
+    pair.cast(0, Act::InStop(Act::Each(acts).into())).await;
+
+    pair.migrate(0).await;
+    sleep(S).await;
+    assert_eq!(notes(), ["Ok(())", "Ok(1)", "stopped"]);
 }
 
 #[tokio::test(start_paused = true)]

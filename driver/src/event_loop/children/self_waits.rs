@@ -129,8 +129,10 @@ impl Children {
             instance.mailbox.own_casts.note_sent_by_start();
         }
 
-        let must_wait = match to {
-            Target::Child(_) => is_early || instance.stop_deadlines.is_some(),
+        // A call from `stop` goes to a successor that serves, and would overtake a cast that waited here.
+        let has_successor = || local.hub.shared().view.pid(to.id()).is_some() && instance.mailbox.len() == 0;
+        let must_wait = match &*to {
+            Target::Child(_) => is_early || instance.stop_deadlines.is_some() && !has_successor(),
             Target::Pid(_, pid) => is_early && pid.sequence == sequence && pid.member() == *local.hub.member(),
         };
         if must_wait {
