@@ -324,7 +324,7 @@ pub enum GetOrStartError {
         /// The kind that the caller named.
         expected: &'static str,
     },
-    /// The hub rejected the start, or the child's own `start` failed.
+    /// The hub rejected the start, the child's own `start` failed, or its state still waited for an instance at the deadline.
     #[error("child `{id}` could not be started: {reason}")]
     Failed {
         /// The child.

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::{Calls, Routes};
 use crate::driver::{CallKey, DropCause};
 use crate::id::{ChildId, Member};
-use crate::migration::STATE_WAITS;
 use crate::peers::Topology;
 use crate::protocol::HubMessage;
 use crate::protocol::RowState;
@@ -109,16 +108,11 @@ impl Calls {
 
 /// Why no instance takes the child's messages, if its state waits for one.
 fn error_of_wait(&Routes { site, placement, .. }: &Routes<'_>, key: &Key) -> Option<CallError> {
-    let rows = || site.registry.peer_rows(key).chain(site.registry.own_row(key));
-
-    // The row shows a kept state only between two tries.
-    if let Some((node, reason)) = site.supervisor.last_failure(key)
-        && let Some(reason) = reason.strip_prefix(STATE_WAITS)
-        && rows().any(|row| site.registry.node_of(row) == node && row.state != RowState::Running)
-    {
+    if let Some((node, reason)) = site.failure_of_waiting_state(key) {
         return Some(CallError::not_serving(&key.id, node, reason));
     }
 
-    let kept = rows().find(|row| row.state == RowState::Kept)?;
+    let mut rows = site.registry.peer_rows(key).chain(site.registry.own_row(key));
+    let kept = rows.find(|row| row.state == RowState::Kept)?;
     Some(CallError::not_serving(&key.id, site.registry.node_of(kept), &placement.hold_up(site, key)?))
 }

@@ -8,10 +8,10 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use crate::driver::Effect;
-use crate::id::ChildId;
+use crate::id::{ChildId, NodeId};
 use crate::migration::send::send_step;
 use crate::migration::{HandoverAction, Migrations, Source, Stage};
-use crate::protocol::HandoverStep;
+use crate::protocol::{HandoverStep, RowState};
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
@@ -45,6 +45,19 @@ pub struct WaitingState<'a> {
     pub reason: &'a SmolStr,
     /// How many states wait in all.
     pub count: usize,
+}
+
+impl Site {
+    /// The node on which a child's state waits after a failure there, and the error.
+    pub(crate) fn failure_of_waiting_state(&self, key: &Key) -> Option<(&NodeId, &str)> {
+        let (node, reason) = self.supervisor.last_failure(key)?;
+        let reason = reason.strip_prefix(STATE_WAITS)?;
+
+        // The row shows a kept state only between two tries.
+        let mut rows = self.registry.peer_rows(key).chain(self.registry.own_row(key));
+        let is_waiting = rows.any(|row| self.registry.node_of(row) == node && row.state != RowState::Running);
+        is_waiting.then_some((node, reason))
+    }
 }
 
 impl Source {

@@ -11,6 +11,8 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use smol_str::format_smolstr;
+
 use crate::config::limits;
 use crate::driver::{CallKey, Effect, Reply};
 use crate::id::{ChildId, Kind, RequestId};
@@ -287,7 +289,7 @@ impl GetOrStarts {
             (false, false) if site.has_ended_for_good(&key) => {
                 Some(Err(GetOrStartError::Failed(id.clone(), NO_TAKER.into())))
             }
-            _ => is_over.then(|| Err(GetOrStartError::Timeout(id.clone()))),
+            _ => is_over.then(|| Err(error_at_deadline(site, &key))),
         }
     }
 
@@ -347,5 +349,14 @@ impl From<Reply> for Decision {
             Reply::Call(Ok(bytes)) => Self::decode(&bytes).unwrap_or(Self::LookAgain),
             _ => Self::LookAgain,
         }
+    }
+}
+
+fn error_at_deadline(site: &Site, key: &Key) -> GetOrStartError {
+    match site.failure_of_waiting_state(key) {
+        Some((node, reason)) => {
+            GetOrStartError::Failed(key.id.clone(), format_smolstr!("its state waits on node `{node}`: {reason}"))
+        }
+        None => GetOrStartError::Timeout(key.id.clone()),
     }
 }
