@@ -129,7 +129,8 @@ impl Hub {
             .own_row(key)
             .is_some_and(|row| row.state == RowState::Running);
         let unsent = self.migrations.has_unsent_state(sequence);
-        unsent.unwrap_or(is_running) && self.site.move_settings(key).hands_over
+        let is_orphan = self.migrations.holds_orphan(&self.site, key, sequence);
+        (unsent.unwrap_or(is_running) || is_orphan) && self.site.move_settings(key).hands_over
     }
 
     /// Sends the account to the members that stay, since this node's counters and findings end with it.

@@ -8,7 +8,8 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::coordinator::Hub;
 use crate::driver::{Effect, StopReason};
 use crate::migration::{Beginning, RETRY_BACKOFF, emit_serve};
-use crate::protocol::RowState;
+use crate::placement::Prospect;
+use crate::protocol::{Phase, RowState};
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
 use crate::trials::FailedIn;
@@ -23,11 +24,22 @@ impl Hub {
         );
 
         match self.migrations.beginning_of(sequence) {
+            Some(Beginning::Asked) if self.must_pass_orphan_on(key, sequence) => {
+                self.stop_instance(step, key, sequence, StopReason::NotNeeded);
+            }
             // The order is repeated until the standby's row changes.
             None | Some(Beginning::Asked) => {}
             Some(Beginning::NotAsked) => self.ask_standby_to_begin(step, key, sequence),
             Some(Beginning::Done) => self.complete_move(step, key, sequence),
         }
+    }
+
+    /// A callback may outlast this node's leave, and no other node has the state. Once the standby has ended, this node
+    /// keeps the state, and hands it over like any other.
+    fn must_pass_orphan_on(&self, key: &Key, sequence: u64) -> bool {
+        self.site.phase == Phase::Leaving
+            && self.migrations.holds_orphan(&self.site, key, sequence)
+            && self.placement.prospect(&self.site, key) == Prospect::Retries
     }
 
     fn ask_standby_to_begin(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {

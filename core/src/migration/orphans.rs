@@ -19,15 +19,20 @@ impl Migrations {
     /// Decides on the snapshot of a standby that fails or is stopped. The decision is final: a sender resumes once it
     /// sees the standby's end, so the snapshot is stale even if that sender is lost a moment later.
     pub(crate) fn keep_orphaned_snapshot(&mut self, now: Time, site: &Site, key: &Key, sequence: u64) {
-        let Some(sender) = self.sender_of_snapshot(sequence) else { return };
-        let has_state = |row: &Row| matches!(row.state, RowState::Running | RowState::Kept);
-        let is_orphan = !site.view.has_member(sender) && !site.registry.peer_rows(key).any(has_state);
-
-        // A lock has lost the sender from view, but the sender may be in the majority.
-        if is_orphan && !site.quorum().is_locked() {
+        if self.holds_orphan(site, key, sequence) {
             self.adopt_snapshot(now, sequence);
         }
         self.release_snapshot(sequence);
+    }
+
+    /// Whether a standby's snapshot is the only copy of its state.
+    pub(crate) fn holds_orphan(&self, site: &Site, key: &Key, sequence: u64) -> bool {
+        let Some(sender) = self.sender_of_snapshot(sequence) else { return false };
+        let has_state = |row: &Row| matches!(row.state, RowState::Running | RowState::Kept);
+        let is_sender_gone = !site.view.has_member(sender) && !site.registry.peer_rows(key).any(has_state);
+
+        // A lock has lost the sender from view, but the sender may be in the majority.
+        is_sender_gone && !site.quorum().is_locked()
     }
 
     /// Handles an order to stop a standby. Without the order to serve, the standby's move may have been aborted.

@@ -185,6 +185,9 @@ async fn callers_learn_why_a_state_waits_and_an_operator_can_drop_it() {
             assert!(error.is_not_serving(), "{error}");
             assert!(error.to_string().contains("waits on node `n1`: panicked: the database is away"), "{error}");
             assert!(!error.may_have_been_handled());
+
+            let error = cluster.hub(node).get_or_start::<Room>(room.as_str(), ()).await.unwrap_err();
+            assert!(error.to_string().contains("waits on node `n1`: panicked: the database is away"), "{error}");
         }
 
         let elsewhere = cluster.hub("n2").operator().drop_state(&id(&room)).await;
@@ -287,4 +290,36 @@ async fn states_that_were_kept_through_a_lock_outlast_an_outage() {
     cluster.heal();
     cluster.assert_no_trace().await;
     assert_eq!(cluster.lost_rooms().await, 0);
+}
+
+/// Three nodes, of which n1 has left while the successor of one of its rooms hangs on n2. Returns that room.
+async fn orphan_hangs(swap: Migration) -> (Cluster, String) {
+    let mut cluster = Cluster::new(swap, &["n1"], 12).await;
+    cluster.inject(fault(Begin, Hangs).on("n2"));
+    cluster.join("n2").await;
+    let room = cluster.first(Begin, "n2").await;
+
+    cluster.join("n3").await;
+    sleep(seconds(20)).await;
+    cluster.leave("n1", seconds(15)).await;
+    (cluster, room)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leaving_node_hands_on_the_state_of_a_successor_that_hangs() {
+    for swap in [hot(), cold()] {
+        let (mut cluster, room) = orphan_hangs(swap.clone()).await;
+        assert_eq!(cluster.leave("n2", seconds(15)).await, 0, "{swap:?}");
+        assert_eq!(cluster.room(&room).call(0).await, Ok(7), "{swap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leave_without_a_taker_counts_the_state_of_a_successor_that_hangs() {
+    let (mut cluster, _) = orphan_hangs(cold()).await;
+    cluster.hub("n3").operator().cordon().await.unwrap();
+    sleep(seconds(1)).await;
+
+    let hanging = cluster.rooms - cluster.running_on("n3");
+    assert_eq!(cluster.leave("n2", seconds(15)).await, hanging as u64);
 }
