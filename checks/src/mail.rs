@@ -156,7 +156,10 @@ fn are_same_watches(packed: &[u8], arrived: &[u8]) -> bool {
 
     before.len() == after.len()
         && before.iter().zip(&after).all(|pair| match pair {
-            ((name, Some(WatchFrom::Mark(old))), (same, Some(WatchFrom::Mark(new)))) => name == same && old <= new,
+            (
+                (name, Some(WatchFrom::Mark(old) | WatchFrom::CurrentMark(old))),
+                (same, Some(WatchFrom::Mark(new) | WatchFrom::CurrentMark(new))),
+            ) => name == same && old <= new,
             (old, new) => old == new,
         })
 }

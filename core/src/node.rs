@@ -25,6 +25,7 @@ use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::metadata::MetadataError;
 use crate::monitor::MonitorError;
+use crate::monitors::list::advance_marks;
 use crate::overdue::{EffectTracker, Overdue, OverdueStop};
 use crate::peers::forget;
 use crate::protocol::{Attributes, Message};
@@ -190,7 +191,14 @@ impl Node {
             Input::Frame { from, bytes } => self.receive_frame(from, &bytes, effects),
             Input::Request { id, request } => self.request(id, request, effects),
             Input::Load { hub, sample } => self.hub_input(&hub, HubInput::Load(sample), effects),
-            Input::Child { hub, sequence, event } => {
+            Input::Child { hub, sequence, mut event } => {
+                if let ChildEvent::Belongings { belongings, .. } = &mut event {
+                    // A watch may lead into any hub of this node.
+                    advance_marks(&mut belongings.watches, |(watched, id), mark| {
+                        Some(self.hubs.get_mut(watched)?.current_mark(self.now, id, mark))
+                    });
+                }
+
                 let is_reply = matches!(event, ChildEvent::Replied { .. });
                 self.hub_input(&hub, HubInput::Child { sequence, event }, effects);
                 // Check a reply only if it has reached no caller, so that calls do not pay for the check.

@@ -21,9 +21,9 @@ pub enum WatchFrom {
     /// In place of this earlier watch of the same child on this node, whose answer the caller then ignores. If a newer
     /// instance runs or is being started, the watch begins there. Otherwise it reports the earlier watch's end.
     Again(RequestId),
-    /// Like [`Mark`](Self::Mark), for a watcher whose snapshot is older than this node's start. If this node has never
-    /// listed the marked instance, the watch reports [`EndReason::Unknown`]. Hand only the plain `Mark` on.
-    MarkBeforeJoin(WatchMark),
+    /// Like [`Mark`](Self::Mark), for a watcher whose old node had judged all earlier ends at the snapshot. If the marked
+    /// instance was gone before this node joined, the watch reports [`EndReason::Unknown`].
+    CurrentMark(WatchMark),
 }
 
 /// The oldest instance that a watch concerns, by the order of the fencing tokens.

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::coordinator::Hub;
 use crate::driver::{Effects, ExitReason, StopReason};
-use crate::id::{Boot, NodeId, Pid, RequestId};
+use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
 use crate::monitor::{EndReason, WatchMark};
 use crate::step::{Step, truncate_error};
 use crate::supervision::idle_starts_to_remove;
@@ -16,6 +16,11 @@ impl Hub {
     #[must_use]
     pub fn watch_mark(&self, request: RequestId) -> Option<WatchMark> {
         self.watches.mark(request)
+    }
+
+    /// Where a watch of this hub's child goes on, if its watcher moves now.
+    pub(crate) fn current_mark(&mut self, now: Time, id: &ChildId, mark: WatchMark) -> WatchMark {
+        self.watches.current_mark(now, &self.site, id, mark)
     }
 
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {

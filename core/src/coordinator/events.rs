@@ -50,8 +50,7 @@ impl Hub {
             ChildEvent::Room { free } => {
                 self.with_routes(|calls, routes| calls.room_reported(step, routes, sequence, free))
             }
-            ChildEvent::Belongings { attempt, mut belongings } => {
-                self.watches.advance_marks(&self.site, &mut belongings.watches);
+            ChildEvent::Belongings { attempt, belongings } => {
                 self.migrations.belongings_reported(sequence, attempt, belongings)
             }
             ChildEvent::SnapshotPending { attempt, is_busy } => self

@@ -85,6 +85,10 @@ impl Hub {
     /// Gives this node's copy of a child the next fencing token. Returns false if the copy has to wait for a token.
     pub(super) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
         let Some(token) = self.issue_child_token(step, key) else { return false };
+        if let Some(row) = self.site.registry.own_row(key) {
+            self.watches.token_gone(key, row);
+        }
+
         let lineage = self.site.quorum().lineage();
         self.site.registry.edit_own_row(key, |row| {
             row.token = token;

@@ -94,8 +94,14 @@ impl Hub {
         step.queue_reconcile(&key);
 
         let change = RowChange::between(before.as_ref(), hidden, &row, restarted);
-        if let Some(replaced) = before.filter(|before| before.sequence != row.sequence) {
-            self.claim_gone(step, &key, &replaced, RowEnd::Confirmed);
+        match before {
+            Some(replaced) if replaced.sequence != row.sequence => {
+                self.claim_gone(step, &key, &replaced, RowEnd::Confirmed);
+            }
+            Some(renewed) if (renewed.lineage, renewed.token) != (row.lineage, row.token) => {
+                self.watches.token_gone(&key, &renewed);
+            }
+            _ => {}
         }
 
         if !matches!(change, RowChange::KeepsServing { .. }) {

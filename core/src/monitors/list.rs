@@ -1,4 +1,7 @@
 //! One child's watches, and the form in which they travel. The typed driver and embedded nodes share both.
+//!
+//! Older nodes cannot decode [`WatchFrom::CurrentMark`]. So it travels as two entries, which they read as a plain mark:
+//! the end of the watch, and then its mark.
 
 use alloc::vec::Vec;
 
@@ -30,12 +33,18 @@ impl<T> WatchList<T> {
     /// # Errors
     /// When the bytes are not from [`pack`](Self::pack).
     pub fn unpack(mut bytes: &[u8]) -> Result<Vec<Packed>, &'static str> {
-        let mut all = Vec::new();
+        let mut all: Vec<Packed> = Vec::new();
         while !bytes.is_empty() {
             let (entry, len) = bincode::serde::decode_from_slice(bytes, standard().with_limit::<MAX_ENTRY_BYTES>())
                 .map_err(|_| "its watches are in an unknown form: run the same driver on both nodes")?;
-            all.push(entry);
             bytes = &bytes[len..];
+
+            match (all.last_mut(), entry) {
+                (Some((ended, from @ None)), (name, Some(WatchFrom::Mark(mark)))) if *ended == name => {
+                    *from = Some(WatchFrom::CurrentMark(mark));
+                }
+                (_, entry) => all.push(entry),
+            }
         }
 
         Ok(all)
@@ -43,26 +52,53 @@ impl<T> WatchList<T> {
 }
 
 fn encode<'a>(entries: impl Iterator<Item = (&'a Name, Option<WatchFrom>)>) -> Bytes {
+    let mut bytes = Vec::new();
     // Names and numbers always encode.
-    entries
-        .flat_map(|entry| bincode::serde::encode_to_vec(entry, standard()).unwrap_or_default())
-        .collect()
+    let mut append = |entry: (&Name, Option<WatchFrom>)| {
+        bytes.extend(bincode::serde::encode_to_vec(entry, standard()).unwrap_or_default());
+    };
+
+    for (name, from) in entries {
+        if let Some(WatchFrom::CurrentMark(mark)) = from {
+            append((name, None));
+            append((name, Some(WatchFrom::Mark(mark))));
+        } else {
+            append((name, from));
+        }
+    }
+    bytes.into()
 }
 
-/// Replaces the marks in packed watches. Leaves a custom driver's own form as it is.
-pub(super) fn change_marks(packed: &mut Bytes, change: impl Fn(&Name, WatchMark) -> WatchMark) {
+/// Makes the marks in packed watches current, where `advance` returns one. Leaves a custom driver's own form as it is.
+pub(crate) fn advance_marks(packed: &mut Bytes, mut advance: impl FnMut(&Name, WatchMark) -> Option<WatchMark>) {
     let Ok(mut entries) = WatchList::<()>::unpack(packed) else { return };
 
     let mut has_changed = false;
     for (name, from) in &mut entries {
-        if let Some(WatchFrom::Mark(mark)) = from {
-            let new = change(name, *mark);
-            has_changed |= new != *mark;
-            *mark = new;
+        if let Some(WatchFrom::Mark(mark) | WatchFrom::CurrentMark(mark)) = *from
+            && let Some(current) = advance(name, mark)
+        {
+            *from = Some(WatchFrom::CurrentMark(current));
+            has_changed = true;
         }
     }
 
     if has_changed {
         *packed = encode(entries.iter().map(|(name, from)| (name, *from)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_current_mark_travels_in_entries_that_older_nodes_know() {
+        let name = (HubId::new("h").unwrap(), ChildId::new("c").unwrap());
+        let entry = Some(WatchFrom::CurrentMark(WatchMark(0, 7)));
+
+        let packed = encode([(&name, entry)].into_iter());
+        assert_eq!(&packed[..], b"\x01h\x01c\x00\x01h\x01c\x01\x02\x00\x07");
+        assert_eq!(WatchList::<()>::unpack(&packed).unwrap(), [(name, entry)]);
     }
 }

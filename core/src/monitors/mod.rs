@@ -6,6 +6,7 @@
 //! question. This repetition covers lost messages, an end before the watch, and a pid that has overtaken its row.
 
 mod ends;
+mod first_marks;
 pub(crate) mod list;
 mod past;
 mod recent;

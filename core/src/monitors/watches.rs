@@ -8,10 +8,9 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
-
+use super::first_marks::FirstMarks;
 use super::past::{End, PastEnds};
-use super::{EndReasons, Questions, RETRY_INTERVAL, Uncompared, WatchAction, ask, list, next_action};
+use super::{EndReasons, Questions, RETRY_INTERVAL, Uncompared, WatchAction, ask, next_action};
 use crate::config::limits;
 use crate::driver::{Effect, Reply};
 use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
@@ -39,6 +38,7 @@ pub(crate) struct Watches {
     asking: BTreeSet<(Pid, RequestId)>,
     due: BTreeSet<(Time, RequestId)>,
     past: Uncompared<PastEnds>,
+    first_marks: Uncompared<FirstMarks>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -52,6 +52,8 @@ struct Watch {
     /// The report if the name is gone without a real end; `None` until the watch has seen its child.
     last_resort: Option<EndReason>,
     awaits_start: bool,
+    /// Whether the marked instance may have ended before this node joined.
+    may_predate_node: bool,
     absent_since: Option<Time>,
     due: Option<Time>,
 }
@@ -59,6 +61,10 @@ struct Watch {
 /// Whether a watch reports this reason. After the others, the child goes on elsewhere or later.
 fn is_real(reason: &EndReason) -> bool {
     !matches!(reason, EndReason::Moved | EndReason::Superseded | EndReason::Locked)
+}
+
+fn mark_of(row: &Row) -> WatchMark {
+    WatchMark(row.lineage, row.token)
 }
 
 fn rows<'a>(site: &'a Site, key: &Key) -> impl Iterator<Item = &'a Row> + use<'a> {
@@ -112,6 +118,7 @@ impl Watch {
             reason: None,
             last_resort: None,
             awaits_start: false,
+            may_predate_node: false,
             absent_since: None,
             due: None,
         }
@@ -146,12 +153,11 @@ impl Watches {
         self.cancel(step, caller);
         let key = Key::new(id);
         let watch = match from {
-            WatchFrom::MarkBeforeJoin(mark) if self.has_missed(step.now, site, &key, mark) => {
-                return step
-                    .fx
-                    .push(Effect::Reply { id: caller, reply: Reply::Ended(Ok(EndReason::Unknown)) });
-            }
-            WatchFrom::Mark(mark) | WatchFrom::MarkBeforeJoin(mark) => self.catch_up(step.now, key, mark),
+            WatchFrom::Mark(mark) => self.catch_up(step.now, key, mark),
+            WatchFrom::CurrentMark(mark) => Watch {
+                may_predate_node: mark != BEFORE_ANY_INSTANCE,
+                ..self.catch_up(step.now, key, mark)
+            },
             WatchFrom::Again(earlier) => self.repeat(step, site, key, earlier),
             WatchFrom::Now => self.begin(step.now, site, key),
             WatchFrom::Start => Watch { awaits_start: true, ..self.begin(step.now, site, key) },
@@ -165,41 +171,32 @@ impl Watches {
     /// A watch that no past end concerns.
     fn begin(&mut self, now: Time, site: &Site, key: Key) -> Watch {
         let past = self.past.0.of(now, &key.id);
-        let oldest = rows(site, &key).map(|row| WatchMark(row.lineage, row.token)).min();
+        let oldest = rows(site, &key).map(mark_of).min();
         let after_past = || past.map(|end| WatchMark(end.mark.0, end.mark.1.saturating_add(1))).max();
         let mark = oldest.or_else(after_past).unwrap_or(BEFORE_ANY_INSTANCE);
         Watch::new(key, mark, VecDeque::new())
     }
 
-    /// Whether the marked instance was gone before this node could list it.
-    fn has_missed(&mut self, now: Time, site: &Site, key: &Key, mark: WatchMark) -> bool {
-        let is_listed = rows(site, key).any(|row| WatchMark(row.lineage, row.token) <= mark);
-        let was_listed = self.past.0.of(now, &key.id).any(|end| end.mark <= mark);
-        mark != BEFORE_ANY_INSTANCE && !is_listed && !was_listed
-    }
+    /// The mark from which a moving watcher's watch goes on. A node that has not seen the earlier instances would take
+    /// their moves for missed ends.
+    pub(crate) fn current_mark(&mut self, now: Time, site: &Site, id: &ChildId, mark: WatchMark) -> WatchMark {
+        let key = Key::new(id);
+        let watches = callers(&self.by_child, id)
+            .into_iter()
+            .filter_map(|caller| self.open.get(&caller));
+        let alike = watches.filter(|watch| watch.mark == mark && !watch.may_predate_node);
+        let Some(furthest) = alike.min_by_key(|watch| watch.ends.len()) else {
+            // The watch has reported an end that its watcher has yet to handle, or has judged nothing so far.
+            return mark;
+        };
 
-    /// Lets the packed watches of a moving watcher begin at the instances that run now. A node that has not seen the
-    /// earlier instances would take their moves for missed ends.
-    pub(crate) fn advance_marks(&self, site: &Site, packed: &mut Bytes) {
-        list::change_marks(packed, |(hub, id), mark| {
-            if *hub != site.config().id || !self.has_judged_all_since(id, mark) {
-                return mark;
-            }
+        let unjudged = furthest.ends.iter().map(|end| end.mark).min();
+        // A predecessor that stops beside a serving instance no longer stands for the child.
+        let listed = rows(site, &key).min_by_key(|row| (row.state != RowState::Running, mark_of(row)));
+        let last_gone = || self.past.0.of(now, id).next_back().map(|end| end.mark);
 
-            // A predecessor that stops beside a serving instance no longer stands for the child.
-            let oldest = rows(site, &Key::new(id))
-                .map(|row| (row.state != RowState::Running, WatchMark(row.lineage, row.token)))
-                .min();
-            oldest.map_or(mark, |(_, oldest)| oldest.max(mark))
-        });
-    }
-
-    /// Whether a watch that began at `mark` is still open, and has passed over every end of the child.
-    fn has_judged_all_since(&self, id: &ChildId, mark: WatchMark) -> bool {
-        self.by_child
-            .range((id.clone(), RequestId(0))..=(id.clone(), RequestId(u64::MAX)))
-            .filter_map(|(_, caller)| self.open.get(caller))
-            .any(|watch| watch.mark == mark && watch.ends.is_empty())
+        let current = unjudged.or(listed.map(mark_of)).or_else(last_gone);
+        current.map_or(mark, |current| current.max(mark))
     }
 
     /// A watch that first judges the ends since `mark`.
@@ -237,17 +234,20 @@ impl Watches {
         self.answer(step, caller, Err(MonitorError::Cancelled));
     }
 
+    /// Handles a row that is removed, or whose instance gets a new token.
+    pub(crate) fn token_gone(&mut self, key: &Key, row: &Row) {
+        if !row.awaits_restart() {
+            self.first_marks.0.mark_gone(key, mark_of(row));
+        }
+    }
+
     pub(crate) fn row_removed(&mut self, now: Time, site: &Site, key: &Key, row: &Row, is_confirmed: bool) {
+        self.token_gone(key, row);
         if row.awaits_restart() || is_spare(site, key, row) {
             return;
         }
 
-        let end = End {
-            pid: site.registry.pid(row),
-            mark: WatchMark(row.lineage, row.token),
-            is_confirmed,
-        };
-
+        let end = End { pid: site.registry.pid(row), mark: mark_of(row), is_confirmed };
         for caller in callers(&self.by_child, &key.id) {
             if let Some(watch) = self.review_at(now, caller) {
                 watch.ends.push_back(end.clone());
@@ -303,6 +303,7 @@ impl Watches {
 
             let Some(pid) = watch.ends.front().map(|end| end.pid.clone()) else {
                 self.review_name(step, site, caller);
+                self.review_origin(step, site, caller);
                 continue;
             };
             let known = watch.reason.as_ref().or(self.past.0.reason(&pid));
@@ -351,6 +352,24 @@ impl Watches {
             // The child was gone before the watch began.
             watch.ends.extend(self.past.0.of(step.now, &watch.key.id).next_back().cloned());
             self.review_at(step.now, caller);
+        }
+    }
+
+    /// Reports the end of a marked instance that was gone before this node could list it.
+    fn review_origin(&mut self, step: &mut Step<'_>, site: &Site, caller: RequestId) {
+        let Some(watch) = self.open.get_mut(&caller).filter(|watch| watch.may_predate_node) else { return };
+        let is_listed = rows(site, &watch.key).any(|row| mark_of(row) <= watch.mark);
+        if is_listed || self.first_marks.0.may_have_listed(&watch.key, watch.mark) {
+            watch.may_predate_node = false;
+            return;
+        }
+
+        // The marked instance's row may still be on its way, unless a later one is listed and all members have reported.
+        let has_later_instance = rows(site, &watch.key).any(|row| row.state != RowState::Standby);
+        if has_later_instance && site.view.is_complete() {
+            self.answer(step, caller, Ok(EndReason::Unknown));
+        } else if watch.due.is_none() {
+            self.review_at(step.now + RETRY_INTERVAL, caller);
         }
     }
 

@@ -94,7 +94,7 @@ impl Inheritance {
         }
 
         for (name, from) in Held::inherited(held_watches(ctx), self.watches, self.has_state) {
-            ctx.inherit_watch(name, from);
+            ctx.replace_watch(name, from);
         }
 
         #[cfg(feature = "streams")]

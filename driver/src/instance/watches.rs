@@ -35,6 +35,13 @@ impl OpenWatch {
     fn beginning(&self) -> WatchFrom {
         self.opened.get().and_then(|(_, mark)| *mark).map_or(self.from, WatchFrom::Mark)
     }
+
+    fn mark(&self) -> Option<WatchMark> {
+        match self.beginning() {
+            WatchFrom::Mark(mark) | WatchFrom::CurrentMark(mark) => Some(mark),
+            _ => None,
+        }
+    }
 }
 
 /// # Watches
@@ -58,7 +65,7 @@ impl<C: Child> Context<C> {
 
         // The core decides whatever the view cannot show. Needless requests are spared, since each delays the report.
         let from = match (self.watches().open.get(&name), serving) {
-            (Some(open), Some(mark)) if matches!(open.beginning(), WatchFrom::Mark(own) if own >= mark) => return,
+            (Some(open), Some(mark)) if open.mark().is_some_and(|own| own >= mark) => return,
             (_, Some(mark)) => WatchFrom::Mark(mark),
             (None, None) => WatchFrom::Now,
             (Some(open), None) => match open.opened.get() {
@@ -78,19 +85,6 @@ impl<C: Child> Context<C> {
 
     fn watches(&mut self) -> &mut Watches {
         self.background.get_or_insert_default().watches.get_or_insert_default()
-    }
-
-    /// Continues a predecessor's watch, or ends this instance's own.
-    pub(super) fn inherit_watch(&mut self, name: Name, from: Option<WatchFrom>) {
-        // A node that has seen the predecessor serve has also seen all ends since the snapshot. Only the marks of the
-        // watcher's own hub are recent enough to show a missed end.
-        let has_joined_since =
-            || name.0 == *self.hub().id() && self.hub().shared().view.predecessor(self.id()).is_none();
-        let from = match from {
-            Some(WatchFrom::Mark(mark)) if has_joined_since() => Some(WatchFrom::MarkBeforeJoin(mark)),
-            from => from,
-        };
-        self.replace_watch(name, from);
     }
 
     /// Ends the watch of this name, and opens one that begins at `from`, if that is given.
@@ -134,10 +128,9 @@ impl<C: Child> Context<C> {
         };
 
         let task = self.keyed_task(ended, TaskRole::Helper);
-        // A request's id and this node's start mean nothing to a successor.
+        // A request's id means nothing to a successor.
         let from = match (from, earlier) {
             (WatchFrom::Again(_), Some(earlier)) => earlier.beginning(),
-            (WatchFrom::MarkBeforeJoin(mark), _) => WatchFrom::Mark(mark),
             _ => from,
         };
         self.watches().open.insert(key, OpenWatch { task, from, opened });

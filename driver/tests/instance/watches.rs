@@ -24,6 +24,7 @@ struct StartTime(Duration);
 enum Act {
     Watch(String),
     WatchCounter(ChildAddress<Counter>),
+    WatchActor(ChildAddress<Actor>),
     Unwatch(String),
     Monitor(String),
     /// Asks a room to watch this child and to monitor it.
@@ -66,6 +67,7 @@ impl Child for Actor {
             match act {
                 Act::Watch(name) => ctx.watch(&actor(&hub, &name)),
                 Act::WatchCounter(address) => ctx.watch(&address.open(&hub).unwrap()),
+                Act::WatchActor(address) => ctx.watch(&address.open(&hub).unwrap()),
                 Act::Unwatch(name) => ctx.unwatch(&actor(&hub, &name)),
                 Act::Monitor(name) => _ = ctx.monitor(&actor(&hub, &name), |this, end, _| this.0.push(end.unwrap())),
                 Act::Enter(room) => actor(&hub, &room)
@@ -534,4 +536,72 @@ async fn a_restart_during_the_watchers_snapshot_is_reported() {
     };
     tokio::join!(shift(hub, "w"), crash);
     assert_eq!(learned(hub, "w").await, [fate(7)]);
+}
+
+/// Watchers follow the child `t` in another hub. A node joins, and takes some of them, whose starts are slow. Then
+/// `in_transit` runs, and only then the new node opens the other hub. Returns what the moved watchers have learned.
+async fn learned_across_hubs(in_transit: impl AsyncFnOnce(&Hub)) -> BTreeSet<String> {
+    let network = Network::slow(Duration::from_millis(2));
+    let open = async |node: &NodeHandle, name: &str, start_time| {
+        let migration = Migration::cold_swap().with_handover();
+        let config = HubConfig { id: name.parse().unwrap(), migration, ..config() };
+        let hub = node.hub(config).child::<Actor>().resource(StartTime(start_time));
+        hub.start().await.unwrap()
+    };
+
+    let old = [node(&network, "n1", &[]).await, node(&network, "n2", &["n1"]).await];
+    let mut hubs = Vec::new();
+    for name in ["watchers", "targets"] {
+        open(&old[1], name, Duration::ZERO).await;
+        hubs.push(open(&old[0], name, Duration::ZERO).await);
+    }
+    let (watchers, targets) = (&hubs[0], &hubs[1]);
+    sleep(SECOND * 5).await;
+
+    targets
+        .start_child(spec("t", []).restart(Restart::Permanent))
+        .await
+        .unwrap()
+        .unwrap();
+    let names = || (0..12).map(|n| format!("w{n}"));
+    for name in names() {
+        watchers.start_child(spec(&name, [])).await.unwrap().unwrap();
+        let watch = Act::WatchActor((&actor(targets, "t")).into());
+        actor(watchers, &name).call(vec![watch]).await.unwrap();
+    }
+
+    // The watches pass over these moves, whose pin then keeps `t` away from the new node.
+    for to in ["n1", "n2", "n1"] {
+        targets
+            .operator()
+            .migrate(&id("t"), &to.parse().unwrap(), SECOND * 5)
+            .await
+            .unwrap();
+        sleep(SECOND * 3).await;
+    }
+
+    let n3 = node(&network, "n3", &["n1"]).await;
+    let new = open(&n3, "watchers", SECOND * 3).await;
+    sleep(SECOND).await;
+    in_transit(targets).await;
+    sleep(SECOND).await;
+    open(&n3, "targets", Duration::ZERO).await;
+    sleep(SECOND * 10).await;
+
+    let mut all = BTreeSet::new();
+    for (name, _) in new.children().local().running() {
+        all.insert(format!("{:?}", learned(&new, name.as_str()).await));
+    }
+    all
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_into_a_hub_that_opens_late_reports_the_end_that_it_has_missed() {
+    let crash = async |hub: &Hub| actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
+    assert_eq!(learned_across_hubs(crash).await, ["[Unknown]".to_owned()].into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_into_a_hub_that_opens_late_reports_no_move_before_the_snapshot() {
+    assert_eq!(learned_across_hubs(async |_| {}).await, ["[]".to_owned()].into());
 }
