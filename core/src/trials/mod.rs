@@ -254,7 +254,11 @@ impl Trials {
         let must_warn = self.probation.must_warn(facts.placement);
         let is_due = has_begun || has_new_view || must_warn || self.deadline().is_some_and(|at| at <= now);
         let refusals = is_due.then(|| self.judge(facts, has_new_view));
+
+        // The warning of the first stage must not outlast that stage.
+        let was_trying = self.probation.is_trying();
         self.probation.count_ready_time(facts);
+        self.is_review_due |= was_trying && !self.probation.is_trying();
         refusals
     }
 

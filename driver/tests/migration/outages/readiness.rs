@@ -57,7 +57,8 @@ async fn a_release_that_cannot_read_the_arguments_is_never_ready_and_stops_no_ch
     for swap in [hot(), cold(), Migration::cold_swap()] {
         let cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
         let n2 = node(&cluster.network, "n2", &["n1"]).await;
-        let bad = n2.hub(cluster.config.clone()).child::<OtherRoom>().start().await.unwrap();
+        let kinds = n2.hub(cluster.config.clone()).child::<OtherRoom>().child::<Lobby>();
+        let bad = kinds.start().await.unwrap();
 
         assert!(is_never_ready(&bad, seconds(70)).await, "{swap:?}");
         assert_eq!(bad.readiness(), Err(NotReady::CannotStart));
@@ -205,17 +206,11 @@ async fn an_accepted_loss_lets_a_cold_state_expire_after_its_ttl() {
 #[tokio::test(start_paused = true)]
 async fn a_new_node_awaits_its_proof_beside_nodes_that_all_have_refusals() {
     let mut cluster = Cluster::new(cold(), &["n1", "n2"], 30).await;
-    cluster.start::<false>(0..12).await;
-    sleep(MINUTE * 2).await;
 
     // Each old node fails on a room that the other one sends.
     for (from, to) in [("n1", "n2"), ("n2", "n1")] {
         let running = cluster.hub(from).children().local().running();
-        let room = running
-            .iter()
-            .map(|(id, _)| id)
-            .find(|id| id.as_str().starts_with("room"))
-            .unwrap();
+        let (room, _) = &running[0];
         cluster.inject(fault(Accept, Fails).on(to).of(room.as_str()));
         let operator = cluster.hub(from).operator();
         operator.migrate(room, &to.parse().unwrap(), seconds(2)).await.unwrap_err();
@@ -224,5 +219,6 @@ async fn a_new_node_awaits_its_proof_beside_nodes_that_all_have_refusals() {
     cluster.inject(fault(Start, Takes(seconds(2))).on("n3"));
     let new = cluster.join("n3").await;
     assert!(is_never_ready(&new, Duration::from_millis(1_500)).await);
+    assert_eq!(cluster.hub("n1").readiness(), Ok(()), "the oldest node counts on the new one");
     assert!(!is_never_ready(&new, seconds(5)).await);
 }
