@@ -195,7 +195,7 @@ impl Node {
                 if let ChildEvent::Belongings { belongings, .. } = &mut event {
                     // A watch may lead into any hub of this node.
                     advance_marks(&mut belongings.watches, |(watched, id), mark| {
-                        Some(self.hubs.get_mut(watched)?.current_mark(self.now, id, mark))
+                        self.hubs.get(watched)?.current_mark(id, mark)
                     });
                 }
 

@@ -19,8 +19,8 @@ impl Hub {
     }
 
     /// Where a watch of this hub's child goes on, if its watcher moves now.
-    pub(crate) fn current_mark(&mut self, now: Time, id: &ChildId, mark: WatchMark) -> WatchMark {
-        self.watches.current_mark(now, &self.site, id, mark)
+    pub(crate) fn current_mark(&self, id: &ChildId, mark: WatchMark) -> Option<WatchMark> {
+        self.watches.current_mark(&self.site, id, mark)
     }
 
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {

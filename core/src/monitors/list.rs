@@ -70,7 +70,7 @@ fn encode<'a>(entries: impl Iterator<Item = (&'a Name, Option<WatchFrom>)>) -> B
 }
 
 /// Makes the marks in packed watches current, where `advance` returns one. Leaves a custom driver's own form as it is.
-pub(crate) fn advance_marks(packed: &mut Bytes, mut advance: impl FnMut(&Name, WatchMark) -> Option<WatchMark>) {
+pub(crate) fn advance_marks(packed: &mut Bytes, advance: impl Fn(&Name, WatchMark) -> Option<WatchMark>) {
     let Ok(mut entries) = WatchList::<()>::unpack(packed) else { return };
 
     let mut has_changed = false;

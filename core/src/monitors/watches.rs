@@ -177,26 +177,23 @@ impl Watches {
         Watch::new(key, mark, VecDeque::new())
     }
 
-    /// The mark from which a moving watcher's watch goes on. A node that has not seen the earlier instances would take
-    /// their moves for missed ends.
-    pub(crate) fn current_mark(&mut self, now: Time, site: &Site, id: &ChildId, mark: WatchMark) -> WatchMark {
-        let key = Key::new(id);
+    /// The instance at which a moving watcher's watch goes on. A node that has not seen the earlier instances would take
+    /// their moves for missed ends. `None` if the child has no instance.
+    pub(crate) fn current_mark(&self, site: &Site, id: &ChildId, mark: WatchMark) -> Option<WatchMark> {
         let watches = callers(&self.by_child, id)
             .into_iter()
             .filter_map(|caller| self.open.get(&caller));
         let alike = watches.filter(|watch| watch.mark == mark && !watch.may_predate_node);
         let Some(furthest) = alike.min_by_key(|watch| watch.ends.len()) else {
             // The watch has reported an end that its watcher has yet to handle, or has judged nothing so far.
-            return mark;
+            return Some(mark);
         };
 
         let unjudged = furthest.ends.iter().map(|end| end.mark).min();
         // A predecessor that stops beside a serving instance no longer stands for the child.
-        let listed = rows(site, &key).min_by_key(|row| (row.state != RowState::Running, mark_of(row)));
-        let last_gone = || self.past.0.of(now, id).next_back().map(|end| end.mark);
-
-        let current = unjudged.or(listed.map(mark_of)).or_else(last_gone);
-        current.map_or(mark, |current| current.max(mark))
+        let listed = rows(site, &Key::new(id)).min_by_key(|row| (row.state != RowState::Running, mark_of(row)));
+        let current = unjudged.or(listed.map(mark_of))?;
+        Some(current.max(mark))
     }
 
     /// A watch that first judges the ends since `mark`.

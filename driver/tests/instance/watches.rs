@@ -1,5 +1,6 @@
 //! Watches follow a name across the moves of either side.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -13,6 +14,11 @@ use tokio::time::sleep;
 use crate::support::{Ask, Counter, Network, cluster, cluster_of, config, hub_with, id, log, node, until};
 
 const SECOND: Duration = Duration::from_secs(1);
+
+thread_local! {
+    /// The node on which each `begin_serving` fails.
+    static NODE_THAT_FAILS: Cell<Option<&'static str>> = const { Cell::new(None) };
+}
 
 /// Carries out its arguments in `start`, and replies with the reasons that it has learned.
 struct Actor(Vec<EndReason>);
@@ -82,6 +88,12 @@ impl Child for Actor {
         }
 
         self.0.clone()
+    }
+
+    async fn begin_serving(&mut self, _: ServeCause, ctx: &mut Context<Self>) {
+        if NODE_THAT_FAILS.get() == Some(ctx.hub().member().node.as_str()) {
+            ctx.fail(ChildError::new("the database is away"));
+        }
     }
 
     async fn watch_ended(&mut self, _: ChildId, reason: EndReason, _: &mut Context<Self>) {
@@ -538,70 +550,149 @@ async fn a_restart_during_the_watchers_snapshot_is_reported() {
     assert_eq!(learned(hub, "w").await, [fate(7)]);
 }
 
-/// Watchers follow the child `t` in another hub. A node joins, and takes some of them, whose starts are slow. Then
-/// `in_transit` runs, and only then the new node opens the other hub. Returns what the moved watchers have learned.
-async fn learned_across_hubs(in_transit: impl AsyncFnOnce(&Hub)) -> BTreeSet<String> {
-    let network = Network::slow(Duration::from_millis(2));
-    let open = async |node: &NodeHandle, name: &str, start_time| {
-        let migration = Migration::cold_swap().with_handover();
-        let config = HubConfig { id: name.parse().unwrap(), migration, ..config() };
-        let hub = node.hub(config).child::<Actor>().resource(StartTime(start_time));
-        hub.start().await.unwrap()
+/// Two nodes with a hub of watchers under cold swap, and a hub of the child `t` under hot swap.
+struct TwoHubs {
+    network: Network,
+    nodes: Vec<NodeHandle>,
+    watchers: Hub,
+    targets: Hub,
+}
+
+async fn open_hub(node: &NodeHandle, name: &str, start_time: Duration) -> Hub {
+    let swap = if name == "watchers" {
+        Migration::cold_swap()
+    } else {
+        Migration::hot_swap()
     };
+    let config = HubConfig { id: name.parse().unwrap(), migration: swap.with_handover(), ..config() };
+    let hub = node.hub(config).child::<Actor>().resource(StartTime(start_time));
+    hub.start().await.unwrap()
+}
 
-    let old = [node(&network, "n1", &[]).await, node(&network, "n2", &["n1"]).await];
-    let mut hubs = Vec::new();
-    for name in ["watchers", "targets"] {
-        open(&old[1], name, Duration::ZERO).await;
-        hubs.push(open(&old[0], name, Duration::ZERO).await);
-    }
-    let (watchers, targets) = (&hubs[0], &hubs[1]);
-    sleep(SECOND * 5).await;
+impl TwoHubs {
+    /// Only n1 and n2 can run `t`, which is on n1.
+    async fn new() -> Self {
+        let network = Network::slow(Duration::from_millis(30));
+        let nodes = vec![node(&network, "n1", &[]).await, node(&network, "n2", &["n1"]).await];
+        let watchers = open_hub(&nodes[0], "watchers", Duration::ZERO).await;
+        open_hub(&nodes[1], "watchers", Duration::ZERO).await;
 
-    targets
-        .start_child(spec("t", []).restart(Restart::Permanent))
-        .await
-        .unwrap()
-        .unwrap();
-    let names = || (0..12).map(|n| format!("w{n}"));
-    for name in names() {
-        watchers.start_child(spec(&name, [])).await.unwrap().unwrap();
-        let watch = Act::WatchActor((&actor(targets, "t")).into());
-        actor(watchers, &name).call(vec![watch]).await.unwrap();
-    }
+        let targets = open_hub(&nodes[0], "targets", Duration::ZERO).await;
+        let other = open_hub(&nodes[1], "targets", Duration::ZERO).await;
+        sleep(SECOND * 5).await;
+        set_label(&targets, "old").await;
 
-    // The watches pass over these moves, whose pin then keeps `t` away from the new node.
-    for to in ["n1", "n2", "n1"] {
-        targets
-            .operator()
-            .migrate(&id("t"), &to.parse().unwrap(), SECOND * 5)
-            .await
-            .unwrap();
-        sleep(SECOND * 3).await;
+        let target = spec("t", []).restart(Restart::Permanent).requires(["old"]);
+        targets.start_child(target).await.unwrap().unwrap();
+        set_label(&other, "old").await;
+
+        let hubs = Self { network, nodes, watchers, targets };
+        hubs.move_target("n1").await;
+        hubs
     }
 
-    let n3 = node(&network, "n3", &["n1"]).await;
-    let new = open(&n3, "watchers", SECOND * 3).await;
+    /// The move may be needless, or fail.
+    async fn move_target(&self, to: &str) {
+        _ = self.targets.operator().migrate(&id("t"), &to.parse().unwrap(), SECOND).await;
+    }
+
+    async fn start_watchers(&self) {
+        for name in (0..12).map(|number| format!("w{number}")) {
+            self.watchers.start_child(spec(&name, [])).await.unwrap().unwrap();
+            let watch = Act::WatchActor((&actor(&self.targets, "t")).into());
+            actor(&self.watchers, &name).call(vec![watch]).await.unwrap();
+        }
+    }
+
+    /// Lets n3 join the watchers' hub, and waits until some watchers have stopped for their starts there, which take 5 s.
+    async fn begin_join(&mut self) -> Hub {
+        self.nodes.push(node(&self.network, "n3", &["n1"]).await);
+        let new = open_hub(&self.nodes[2], "watchers", SECOND * 5).await;
+        sleep(SECOND * 2).await;
+        new
+    }
+
+    async fn open_targets_on_new_node(&self) {
+        open_hub(&self.nodes[2], "targets", Duration::ZERO).await;
+    }
+}
+
+async fn set_label(hub: &Hub, label: &'static str) {
+    hub.operator().set_labels([label].into_iter().collect()).await.unwrap();
     sleep(SECOND).await;
-    in_transit(targets).await;
-    sleep(SECOND).await;
-    open(&n3, "targets", Duration::ZERO).await;
+}
+
+/// Checks what each watcher on the hub's node has learned after a while.
+async fn assert_all_learn(hub: &Hub, reasons: &[EndReason]) {
     sleep(SECOND * 10).await;
-
-    let mut all = BTreeSet::new();
-    for (name, _) in new.children().local().running() {
-        all.insert(format!("{:?}", learned(&new, name.as_str()).await));
+    let watchers = hub.children().local().running();
+    assert!(!watchers.is_empty());
+    for (name, _) in watchers {
+        assert_eq!(learned(hub, name.as_str()).await, reasons, "{name}");
     }
-    all
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_into_a_hub_that_opens_late_reports_the_end_that_it_has_missed() {
-    let crash = async |hub: &Hub| actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
-    assert_eq!(learned_across_hubs(crash).await, ["[Unknown]".to_owned()].into());
+    for delay in [SECOND, SECOND * 5] {
+        let mut hubs = TwoHubs::new().await;
+        hubs.start_watchers().await;
+        let new = hubs.begin_join().await;
+
+        actor(&hubs.targets, "t").cast(vec![Act::End(7)]).await.unwrap();
+        sleep(delay).await;
+        hubs.open_targets_on_new_node().await;
+        assert_all_learn(&new, &[EndReason::Unknown]).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_watch_into_a_hub_that_opens_late_reports_no_move_before_the_snapshot() {
-    assert_eq!(learned_across_hubs(async |_| {}).await, ["[]".to_owned()].into());
+    for delay in [SECOND, SECOND * 5] {
+        let mut hubs = TwoHubs::new().await;
+        hubs.start_watchers().await;
+        hubs.move_target("n2").await;
+        sleep(SECOND * 3).await;
+        let new = hubs.begin_join().await;
+
+        sleep(delay).await;
+        hubs.open_targets_on_new_node().await;
+        assert_all_learn(&new, &[]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moving_watch_passes_over_the_new_token_of_an_aborted_move() {
+    let mut hubs = TwoHubs::new().await;
+    hubs.start_watchers().await;
+    let new = hubs.begin_join().await;
+    hubs.open_targets_on_new_node().await;
+    sleep(SECOND).await;
+
+    NODE_THAT_FAILS.set(Some("n2"));
+    hubs.move_target("n2").await;
+    assert_all_learn(&new, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_moving_watch_of_a_child_without_an_instance_awaits_the_next_one() {
+    let mut hubs = TwoHubs::new().await;
+    hubs.targets.operator().unpin(&id("t"), SECOND * 5).await.unwrap();
+    for node in hubs.nodes.iter().rev() {
+        set_label(&node.get_hub(hubs.targets.id()).unwrap(), "none").await;
+    }
+    until("no node runs the child", || actor(&hubs.targets, "t").pid().is_none()).await;
+    sleep(SECOND).await;
+
+    hubs.start_watchers().await;
+    let new = hubs.begin_join().await;
+    hubs.open_targets_on_new_node().await;
+    sleep(SECOND * 10).await;
+
+    // Another start takes the token that follows the one of the last instance.
+    hubs.targets.start_child(spec("other", [])).await.unwrap().unwrap();
+    sleep(SECOND).await;
+    set_label(&hubs.targets, "old").await;
+    assert_all_learn(&new, &[]).await;
+    assert!(actor(&hubs.targets, "t").pid().is_some());
 }
