@@ -292,3 +292,20 @@ fn watching_again_withdraws_an_answer_only_while_a_newer_instance_runs() {
     world.run_for(100);
     assert_eq!([third, fourth].map(|it| reason(&world, it)), [Some(EndReason::Stopped), Some(EndReason::Stopped)]);
 }
+
+#[test]
+fn a_joining_node_judges_a_current_mark_only_once_it_has_the_rows() {
+    let mut world = World::new(&["n1"]);
+    let (child, _) = world.start_ok("n1", 1).started.remove(0);
+    let mark = (&world.hubs["n1"].registry().lookup(&child).unwrap().placements[0].token).into();
+
+    world.held_links.insert(direction("n1", "n2"));
+    world.join("n2", 1, false);
+    let from = WatchFrom::CurrentMark(mark);
+    let watch = world.request("n2", Request::Watch { hub: hub_id(), id: child, from });
+    world.run_for(500);
+
+    world.release();
+    world.run_for(3_000);
+    assert_eq!(reason(&world, watch), None);
+}
