@@ -9,7 +9,7 @@ pub(super) const BACK_OFF: Duration = Duration::from_secs(30);
 /// A node takes a successor that needs this long for a sign of trouble.
 const SLOW_SUCCESSOR: Duration = Duration::from_millis(4_500);
 /// A node may be a member of one hub for this long before its first probe.
-const BOOT: Duration = Duration::from_secs(3);
+pub(super) const BOOT: Duration = Duration::from_secs(3);
 /// "About a minute."
 const RECOVERY: Duration = Duration::from_secs(70);
 

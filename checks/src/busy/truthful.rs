@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::history::*;
+use super::successors::BOOT;
 use super::{Promise, Report, Subject, Topic};
 
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
@@ -164,10 +165,11 @@ fn has_missed_end(history: &History, watcher: &Instance, watch: Watch) -> bool {
         .leaves()
         .filter(|(node, _)| *node < watcher.node && history.nodes[*node].name == *name);
     let has_restarted = earlier.next().is_some();
-    has_restarted
-        && watch
-            .instances(history)
-            .any(|(_, it)| it.lifetime.to <= watcher.lifetime.from + NEWS)
+
+    // Another hub may open after the watcher's own.
+    let is_same_hub = history.children[watch.child].hub == history.children[watcher.child].hub;
+    let listed_by = watcher.lifetime.from + if is_same_hub { NEWS } else { BOOT };
+    has_restarted && watch.instances(history).any(|(_, it)| it.lifetime.to <= listed_by)
 }
 
 /// Whether the manual allows a gap at `at`, for a subscriber that had all events of `child` until `since`.
