@@ -185,13 +185,16 @@ fn new_children(history: &History, report: &mut Report) {
 fn other_takers(history: &History, outage: &Outage, report: &mut Report) {
     for (node, leave) in history.leaves() {
         let span = leave.span;
-        let works = |it: &Node| !it.is_struck && it.is_open(span.widened(NEWS));
-        if !history.nodes.iter().any(works) || !outage.span.overlaps(span) || history.is_partitioned(span) {
+        if !outage.span.overlaps(span) || history.is_partitioned(span) {
             continue;
         }
 
         for (number, moving) in history.moved_states() {
             let instance = &history.instances[number];
+            if !(0..history.nodes.len()).any(|taker| is_working_taker(history, taker, instance.child, span)) {
+                continue;
+            }
+
             let mut work = Duration::ZERO;
             let mut fails_by_itself = false;
             for (_, callback) in history.callbacks_of(instance.child) {
@@ -209,6 +212,15 @@ fn other_takers(history: &History, outage: &Outage, report: &mut Report) {
             }
         }
     }
+}
+
+/// Whether a node is open to a child during `span`. A child's own failure there closes the node to its whole kind, like
+/// an outage.
+fn is_working_taker(history: &History, node: usize, child: usize, span: Span) -> bool {
+    let span = span.widened(NEWS);
+    let mut failures = history.failures(node, span.to).into_iter();
+    let has_failed = failures.any(|(other, at)| history.is_same_kind(other, child) && span.contains(at));
+    !history.nodes[node].is_struck && history.nodes[node].is_open(span) && !has_failed
 }
 
 /// Soon after the outage, each child runs where it would have run without one.
