@@ -337,28 +337,35 @@ impl Trouble {
         }
     }
 
+    /// Searches the next slice of the registry for an untried child.
     fn search(&mut self, Facts { site, placement, .. }: Facts<'_>, kind: &Kind) -> Search {
         let most = site.config().rechecks_per_step();
         let from = core::mem::replace(&mut self.search_from, RangeStart::Hash(0));
         let only_leavers = self.gate != Gate::NewlyClosed && !self.failures.is_empty();
         let is_holder = |row: &Row| !only_leavers || site.view.is_leaving(site.registry.node_of(row));
 
+        let mut found = None;
+        let mut last = None;
         for (at, (key, record)) in site.registry.range(&from, u64::MAX).take(most).enumerate() {
+            last = (at + 1 == most).then_some(key);
+
+            // A child that has stopped already can come at once, while one that serves may be busy for the whole try.
+            let has_ceased = has_ceased_to_serve(site, key);
             let is_untried = record.winner().is_some_and(|start| start.spec.kind == *kind)
                 && record.own_row().is_none()
                 && !self.has_failed(key);
-            if is_untried && record.peer_rows(&site.registry).any(is_holder) && placement.would_come_here(site, key) {
-                self.search_from = RangeStart::After(key.clone());
-                return Search::Found(key.clone());
-            }
-
-            if at + 1 == most {
-                self.search_from = RangeStart::After(key.clone());
-                return Search::Unfinished;
+            let is_better = is_untried && (found.is_none() || has_ceased);
+            if is_better && record.peer_rows(&site.registry).any(is_holder) && placement.would_come_here(site, key) {
+                found = Some(key);
+                if has_ceased {
+                    break;
+                }
             }
         }
 
-        Search::Exhausted
+        let Some(reached) = found.or(last) else { return Search::Exhausted };
+        self.search_from = RangeStart::After(reached.clone());
+        found.map_or(Search::Unfinished, |key| Search::Found(key.clone()))
     }
 
     fn next_failed_child(&self, Facts { site, placement, .. }: Facts<'_>) -> Option<Key> {

@@ -173,3 +173,21 @@ async fn more_failures_than_a_refusal_can_name_end_with_the_outage() {
     cluster.assert_no_trace().await;
     assert_eq!(cluster.lost_rooms().await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_state_is_tried_before_a_child_that_is_busy() {
+    for busy in 1..4 {
+        let mut cluster = Cluster::new(cold(), &["n1"], 4).await;
+        cluster.hub("n1").operator().pause().await.unwrap();
+        cluster.join("n2").await.ready().await.unwrap();
+
+        // The first room closes n2 to the kind before the others have stopped.
+        cluster.inject(fault(Start, Fails).of("room0"));
+        for number in 1..4 {
+            let span = if number == busy { seconds(60) } else { Duration::from_millis(100) };
+            cluster.inject(fault(Callback::Prepare, Mishap::Takes(span)).of(format!("room{number}")));
+        }
+
+        assert_eq!(cluster.leave("n1", seconds(4)).await, 2, "room{busy}");
+    }
+}
