@@ -237,20 +237,10 @@ fn places(history: &History, outage: &Outage, report: &mut Report) {
         };
 
         let has_home = history.nodes.iter().any(|it| it.name == child.home && it.leave.is_none());
-        let has_home = has_home && !may_be_pinned(history, number);
         let is_home = (history.nodes[last.node].name == child.home || !has_home) && last.lifetime.from <= deadline;
         report.check(PLACES, is_home, || {
             let name = history.name_of(instance);
             format!("a child is not on {} by {deadline:.2?}: {name} runs {}", child.home, last.lifetime)
         });
     }
-}
-
-/// Whether the child had to start while some node could not read its arguments. The hub pins such a child.
-fn may_be_pinned(history: &History, child: usize) -> bool {
-    history.nodes.iter().filter(|it| it.rejects_arguments).any(|node| {
-        let until = node.leave.as_ref().map_or(Time::MAX, |it| it.span.to);
-        let membership = Span { from: node.joined_at(), to: until }.widened(NEWS * 3);
-        history.instances_of(child).any(|(_, it)| membership.contains(it.lifetime.from))
-    })
 }

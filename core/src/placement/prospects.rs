@@ -69,9 +69,9 @@ impl Placement {
         !site.registry.peer_rows(key).any(serves_there) && !has_failed_there
     }
 
-    /// The node that takes the child in place of an owner that has failed on its kind.
+    /// The node that takes the child in place of an owner that refuses the child for now.
     pub(crate) fn stand_in(&self, site: &Site, key: &Key) -> Option<NodeId> {
-        if !self.refusals.has_failures() {
+        if !self.may_have_stand_ins() {
             return None;
         }
 

@@ -96,7 +96,7 @@ impl Placement {
             return Some(Act::Run);
         }
         // A node that owns nothing may have to stand in.
-        if owns == mine && (mine || !self.refusals.has_failures()) {
+        if owns == mine && (mine || !self.may_have_stand_ins()) {
             return None;
         }
 

@@ -8,10 +8,10 @@
 //!
 //! | cause | the member is skipped | it replaces another member | a copy elsewhere |
 //! |---|---|---|---|
-//! | unreadable spec | until it restarts | never | stays; a new copy is pinned |
+//! | unreadable arguments | until it restarts | never | *stands in* without a pin; a new replica is pinned |
 //! | failures in a row, or a precondition | until a later pin names it | as a last resort, oldest report first | is pinned |
 //! | unknown kind | until it restarts | never | stays; a new copy is pinned |
-//! | failed moves | until a child that tries again serves | only if the child has no copy and no other place | *stands in* without a pin |
+//! | failed moves | until a child that tries again serves | only if the child has no copy and no other place | stands in |
 //!
 //! So a child that fails everywhere visits its nodes in turn, and no report needs a timer or a withdrawal. And failed
 //! moves leave no trace: once the refusal ends, the child goes to its owner.
@@ -349,12 +349,23 @@ impl Placement {
         (report.cause == Cause::Unreadable && self.refusals.has_own_kind(kind)).then_some((kind, &report.reason))
     }
 
-    /// Whether `node` is skipped only for failed moves, which end by themselves.
+    /// Whether `node` is skipped only for failed moves, or for a release with other arguments. Both end without an
+    /// operator's command for the child. A pin would also hide the child from the trials of the next such node.
     pub(super) fn refuses_for_now(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
-        self.refusals.has_failures()
-            && self.refusal_of(site, node, key).is_some()
-            && self.can_read(site, node, key)
-            && self.failure_report_of(site, node, key).is_none()
+        if !self.may_have_stand_ins() || self.failure_report_of(site, node, key).is_some() {
+            return false;
+        }
+        if self.can_read(site, node, key) {
+            return self.refusal_of(site, node, key).is_some();
+        }
+
+        let kind = site.registry.winner(key).map(|start| &start.spec.kind);
+        site.view.wanted_copy_count() == 1 && kind.is_some_and(|kind| self.refusals.has_kind(site, node, kind))
+    }
+
+    /// False in a healthy hub.
+    pub(super) fn may_have_stand_ins(&self) -> bool {
+        self.refusals.has_failures() || !self.unfit.is_empty()
     }
 
     /// The report of `node` that the child's current start has failed there.

@@ -222,3 +222,20 @@ async fn a_new_node_awaits_its_proof_beside_nodes_that_all_have_refusals() {
     assert_eq!(cluster.hub("n1").readiness(), Ok(()), "the oldest node counts on the new one");
     assert!(!is_never_ready(&new, seconds(5)).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_arguments_leave_no_pin() {
+    let mut cluster = Cluster::new(cold(), &["n1", "n3"], 30).await;
+    let n2 = node(&cluster.network, "n2", &["n1"]).await;
+    let kinds = n2.hub(cluster.config.clone()).child::<OtherRoom>().child::<Lobby>();
+    let _bad = kinds.start().await.unwrap();
+    sleep(seconds(5)).await;
+
+    // Some rooms of n3 belong to n2 from now on, and go to n1 instead.
+    assert_eq!(cluster.leave("n3", seconds(15)).await, 0);
+    n2.leave(seconds(5)).await.unwrap();
+
+    cluster.join("n2").await;
+    cluster.assert_no_trace().await;
+    assert_eq!(cluster.lost_rooms().await, 0);
+}

@@ -88,8 +88,12 @@ impl Run {
         if scene != Scene::BadRelease {
             self.watch(promises, until.saturating_sub(self.world.now))?;
         }
-        // A child that cannot stay where it is gets a pin if its owner lacks the kind or cannot read the arguments.
-        promises.has_pins |= self.world.ongoing_outage().is_some_and(CallbackOutage::rejects_specs);
+        // A child that cannot stay where it is gets a pin if its owner lacks the kind. So does a replica whose arguments
+        // its owner cannot read.
+        let leaves_pins = |outage: &CallbackOutage| {
+            outage.cause == Cause::LacksKinds || outage.rejects_specs() && !self.has_stand_ins()
+        };
+        promises.has_pins |= self.world.ongoing_outage().is_some_and(leaves_pins);
 
         self.world.end_callback_outage();
         self.world.undo_steering(hosts);
