@@ -6,11 +6,14 @@
 mod embedded;
 mod memory;
 mod typed;
+mod values;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const CALLS: usize = 10_000;
 const CHILDREN: usize = 500;
+const LARGE_VALUES: usize = 10;
+const LARGE_BYTES: usize = 500 << 10;
 
 /// Callgrind counts only inside this function, which it finds by its name.
 #[inline(never)]
@@ -25,9 +28,12 @@ fn main() -> Result<()> {
         Some("local_call") => typed::calls("n1")?,
         Some("remote_call") => typed::calls("n2")?,
         Some("start") => typed::starts()?,
+        Some("start_in_a_batch") => typed::batches()?,
         Some("move") => typed::moves()?,
         Some("embedded_local_call") => embedded::calls("n1")?,
         Some("embedded_remote_call") => embedded::calls("n2")?,
+        Some("large_vec") => values::round_trips()?,
+        Some("large_remote_call") => typed::large_calls()?,
         _ => return Err("name an operation: run this program through benches/count".into()),
     };
 

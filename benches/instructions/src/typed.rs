@@ -1,19 +1,25 @@
-//! Calls, starts and moves of typed children, one at a time, on two nodes with handover.
+//! Calls, starts and moves of typed children. A batch has three nodes with default settings. The other operations run
+//! one at a time, on two nodes with handover.
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use process_hub::core::config::HubConfig;
+use process_hub::core::spec::ChildSpec;
 use process_hub::core::wire::Cookie;
+use process_hub::prelude::*;
 use process_hub::{Child, ChildError, ChildRef, Context, Hub, NodeHandle, NodeOptions, State};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep};
 
 use crate::memory::{Network, Paused};
-use crate::{CALLS, CHILDREN, Result, counted};
+use crate::{CALLS, CHILDREN, LARGE_BYTES, LARGE_VALUES, Result, counted};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// After this time, the nodes have finished the work that the last request has caused.
 const SETTLING_TIME: Duration = Duration::from_millis(100);
+const BATCHES: usize = 30;
+const BATCH_SIZE: usize = 100;
 
 struct Counter(u64);
 
@@ -42,24 +48,50 @@ impl Child for Counter {
     }
 }
 
+struct Echo;
+
+impl Child for Echo {
+    const KIND: &'static str = "echo";
+    type Args = ();
+    type Message = Bytes;
+    type Reply = Bytes;
+
+    async fn start((): (), _: &mut Context<Self>) -> std::result::Result<Self, ChildError> {
+        Ok(Echo)
+    }
+
+    async fn handle(&mut self, payload: Bytes, _: &mut Context<Self>) -> Bytes {
+        payload
+    }
+}
+
 struct Cluster {
     /// The hub on n1, which makes all requests.
     hub: Hub,
-    _nodes: Vec<(NodeHandle, Hub)>,
+    nodes: Vec<(NodeHandle, Hub)>,
     runtime: Runtime,
 }
 
 impl Cluster {
-    fn new() -> Result<Self> {
+    fn with_handover() -> Result<Self> {
+        let mut config = HubConfig::new("bench".parse()?);
+        config.set("migration", "hot:handover")?;
+        Self::new(2, &config)
+    }
+
+    fn new(size: usize, config: &HubConfig) -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
         let nodes = runtime.block_on(async {
             let network = Network::default();
-            let first = open("n1", &[], &network).await?;
-            let second = open("n2", &["n1:1"], &network).await?;
+            let mut nodes = vec![open("n1", &[], config, &network).await?];
+            for number in 2..=size {
+                nodes.push(open(&format!("n{number}"), &["n1:1"], config, &network).await?);
+            }
+
             sleep(TIMEOUT).await;
-            Result::Ok(vec![first, second])
+            Result::Ok(nodes)
         })?;
-        Ok(Self { hub: nodes[0].1.clone(), _nodes: nodes, runtime })
+        Ok(Self { hub: nodes[0].1.clone(), nodes, runtime })
     }
 
     fn count(&self, mut work: impl AsyncFnMut() -> Result<()>) -> Result<()> {
@@ -82,25 +114,23 @@ impl Cluster {
     }
 }
 
-async fn open(name: &str, join: &[&str], network: &Network) -> Result<(NodeHandle, Hub)> {
+async fn open(name: &str, join: &[&str], config: &HubConfig, network: &Network) -> Result<(NodeHandle, Hub)> {
     let mut options = NodeOptions::new(name.parse()?, format!("{name}:1"));
     options.join = join.iter().map(|addr| (*addr).into()).collect();
     options.cookies = vec![Cookie::new("the secret of a benchmark's cluster")?];
     let node = process_hub::start(options, Paused(Instant::now()), network.clone()).await?;
 
-    let mut config = HubConfig::new("bench".parse()?);
-    config.set("migration", "hot:handover")?;
-    let hub = node.hub(config).child::<Counter>().start().await?;
+    let hub = node.hub(config.clone()).child::<Counter>().child::<Echo>().start().await?;
     Ok((node, hub))
 }
 
-fn runs_on(child: &ChildRef<Counter>, node: &str) -> bool {
+fn runs_on(child: &ChildRef<impl Child>, node: &str) -> bool {
     child.pid().is_some_and(|pid| pid.node.as_str() == node)
 }
 
 /// Calls a child on `node`.
 pub fn calls(node: &str) -> Result<usize> {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::with_handover()?;
     let children = cluster.runtime.block_on(cluster.start_children())?;
     let child = children
         .iter()
@@ -116,15 +146,66 @@ pub fn calls(node: &str) -> Result<usize> {
     Ok(CALLS)
 }
 
+/// Sends a large `Bytes` to a child on the other node, which returns it.
+pub fn large_calls() -> Result<usize> {
+    let cluster = Cluster::with_handover()?;
+    let child = cluster.runtime.block_on(async {
+        for number in 0..CHILDREN {
+            let child: ChildRef<Echo> = cluster.hub.get_or_start(format!("c{number}"), ()).await?;
+            if runs_on(&child, "n2") {
+                return Result::Ok(child);
+            }
+        }
+        Err("the node has no child".into())
+    })?;
+
+    let payload = Bytes::from(vec![7; LARGE_BYTES]);
+    cluster.count(async || {
+        for _ in 0..LARGE_VALUES {
+            assert_eq!(child.call(payload.clone()).await?.len(), LARGE_BYTES);
+        }
+        Ok(())
+    })?;
+    Ok(LARGE_VALUES)
+}
+
 pub fn starts() -> Result<usize> {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::with_handover()?;
     cluster.count(async || cluster.start_children().await.map(drop))?;
     Ok(CHILDREN)
 }
 
+/// Submits all requests, and then awaits them.
+pub fn batches() -> Result<usize> {
+    let cluster = Cluster::new(3, &HubConfig::new("bench".parse()?))?;
+    let children = BATCHES * BATCH_SIZE;
+    let mut requests = Vec::new();
+    for first in (0..children).step_by(BATCH_SIZE) {
+        let specs =
+            (first..first + BATCH_SIZE).map(|number| Ok(ChildSpec::of::<Counter>(format!("child-{number}"), ())?));
+        requests.push(specs.collect::<Result<Vec<_>>>()?);
+    }
+
+    cluster.count(async || {
+        let mut submitted = Vec::new();
+        for specs in requests.drain(..) {
+            submitted.push(cluster.hub.start_children(specs).timeout(TIMEOUT).submit().await?);
+        }
+        for request in submitted {
+            request.await?;
+        }
+        Ok(())
+    })?;
+
+    for (_, hub) in &cluster.nodes {
+        assert_eq!(hub.children().copies_by_node().values().sum::<usize>(), children);
+    }
+    Ok(children)
+}
+
 /// Moves each child to the other node.
 pub fn moves() -> Result<usize> {
-    let cluster = Cluster::new()?;
+    let cluster = Cluster::with_handover()?;
     let children = cluster.runtime.block_on(cluster.start_children())?;
 
     cluster.count(async || {
