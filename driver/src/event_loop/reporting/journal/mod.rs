@@ -118,8 +118,9 @@ impl Journal {
         }
     }
 
+    #[allow(clippy::unwrap_or_default, reason = "`LiteMap`'s `or_default` builds a value also for a key that exists")]
     fn hub_log(&mut self, hub: &HubId) -> &mut HubLog {
-        self.hubs.entry(hub.clone()).or_default()
+        self.hubs.entry(hub.clone()).or_insert_with(HubLog::default)
     }
 
     /// Logs and counts a hook event.
