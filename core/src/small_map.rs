@@ -4,10 +4,14 @@
 //! beyond a thousand entries needs the tree.
 
 use alloc::vec::Vec;
+use core::borrow::Borrow;
 use core::fmt;
 use core::ops::{Deref, DerefMut};
 
 use litemap::LiteMap;
+
+/// Up to this many entries, testing each key for equality costs less than a binary search, which must order names.
+const MAX_SCANNED_LEN: usize = 8;
 
 /// A `LiteMap` that reads, prints and hashes like a `BTreeMap`.
 #[derive(Clone, PartialEq, Eq, Hash)]
@@ -24,8 +28,41 @@ impl<K, V> SmallMap<K, V> {
 }
 
 impl<K: Ord, V> SmallMap<K, V> {
-    pub(crate) fn get_key_value(&self, key: &K) -> Option<(&K, &V)> {
+    pub(crate) fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        if self.len() <= MAX_SCANNED_LEN {
+            return self.iter().find(|(other, _)| (*other).borrow() == key);
+        }
         self.get_indexed(self.find_index(key).ok()?)
+    }
+
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    pub(crate) fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
+    where
+        K: Borrow<Q>,
+    {
+        if self.len() <= MAX_SCANNED_LEN {
+            return self
+                .iter_mut()
+                .find(|(other, _)| (*other).borrow() == key)
+                .map(|(_, value)| value);
+        }
+        self.0.get_mut(key)
+    }
+
+    pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.get_key_value(key).is_some()
     }
 
     pub(crate) fn pop_last(&mut self) -> Option<(K, V)> {
@@ -121,5 +158,18 @@ mod tests {
         let hasher = BuildHasherDefault::<ShortKeyHasher>::default();
         assert_eq!(hasher.hash_one(&map), hasher.hash_one(&tree));
         assert!(map.into_iter().eq(tree));
+    }
+
+    #[test]
+    fn scans_and_searches_find_what_a_tree_finds() {
+        for len in 0..2 * MAX_SCANNED_LEN {
+            let entries = (0..len).map(|value| (2 * value + 1, value));
+            let mut map = SmallMap::from_iter(entries.clone());
+            let mut tree = BTreeMap::from_iter(entries);
+            for key in 0..=2 * len {
+                assert_eq!(map.get_key_value(&key), tree.get_key_value(&key));
+                assert_eq!(map.get_mut(&key), tree.get_mut(&key));
+            }
+        }
     }
 }

@@ -133,9 +133,15 @@ macro_rules! name {
 
 /// Compares two names, testing for equality first as an optimization. Each step of the core looks up several names in
 /// small maps, and for short names an equality test is much faster than `cmp`.
-#[inline]
+#[inline(always)]
 fn compare(one: &SmolStr, other: &SmolStr) -> Ordering {
-    if one == other { Ordering::Equal } else { one.cmp(other) }
+    if one == other { Ordering::Equal } else { order(one, other) }
+}
+
+/// Kept apart from [`compare`], so that each lookup inlines only the equality test.
+#[inline(never)]
+fn order(one: &SmolStr, other: &SmolStr) -> Ordering {
+    one.cmp(other)
 }
 
 fn check(noun: &'static str, limit: usize, text: &str) -> Result<(), IdError> {

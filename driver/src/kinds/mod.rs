@@ -98,7 +98,7 @@ impl Kinds {
     }
 
     pub(crate) fn get(&self, kind: &Kind) -> Option<&dyn AnyKind> {
-        self.0.get(kind).map(Arc::as_ref)
+        self.0.iter().find(|(known, _)| *known == kind).map(|(_, found)| found.as_ref())
     }
 
     /// Like [`Kinds::get`], but an unknown kind is an error that lists the known kinds. The error names `node`, since
