@@ -246,7 +246,7 @@ impl Node {
 
         let now = self.now;
         for hub in self.hubs.values_mut() {
-            if hub.next_timeout().is_some_and(|at| at <= now) {
+            if hub.needs_tick(now) {
                 hub.step(now, HubInput::Tick, effects);
             }
         }

@@ -66,35 +66,38 @@ enum Timer {
 }
 
 impl Timer {
-    /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
-    /// is checked.
-    const ALL: [Self; 25] = [
-        Self::Quorum,
-        Self::MarkHold,
-        Self::Barrier,
-        Self::Sync,
-        Self::Load,
-        Self::Comparison,
-        Self::Retransmit,
-        Self::Alter,
-        Self::Handover,
-        Self::Trials,
-        Self::Request,
-        Self::Call,
-        Self::CallInquiry,
-        Self::GetOrStart,
-        Self::Finishing,
-        Self::Monitors,
-        Self::BackOff,
-        Self::Deferral,
-        Self::BeforeMove,
-        Self::Restore,
-        Self::Join,
-        Self::Departure,
-        Self::Steering,
-        Self::Disk,
-        Self::Broadcast,
-    ];
+    /// Visits all timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the
+    /// quorum is checked.
+    ///
+    /// Drivers ask for the next timeout after every input. Without a loop, each visit compiles to its own timer's test.
+    #[inline(always)]
+    fn for_each(mut visit: impl FnMut(Self)) {
+        visit(Self::Quorum);
+        visit(Self::MarkHold);
+        visit(Self::Barrier);
+        visit(Self::Sync);
+        visit(Self::Load);
+        visit(Self::Comparison);
+        visit(Self::Retransmit);
+        visit(Self::Alter);
+        visit(Self::Handover);
+        visit(Self::Trials);
+        visit(Self::Request);
+        visit(Self::Call);
+        visit(Self::CallInquiry);
+        visit(Self::GetOrStart);
+        visit(Self::Finishing);
+        visit(Self::Monitors);
+        visit(Self::BackOff);
+        visit(Self::Deferral);
+        visit(Self::BeforeMove);
+        visit(Self::Restore);
+        visit(Self::Join);
+        visit(Self::Departure);
+        visit(Self::Steering);
+        visit(Self::Disk);
+        visit(Self::Broadcast);
+    }
 }
 
 impl Hub {
@@ -104,7 +107,24 @@ impl Hub {
         if self.has_work() {
             return Some(Time::ZERO);
         }
-        Timer::ALL.iter().fold(None, |next, timer| earlier(next, self.due_at(*timer)))
+
+        // `Timer::Sync` is always set.
+        let mut next = Time(u64::MAX);
+        Timer::for_each(
+            #[inline(always)]
+            |timer| {
+                if let Some(at) = self.due_at(timer) {
+                    next = next.min(at);
+                }
+            },
+        );
+        Some(next)
+    }
+
+    /// Whether the hub needs a tick at `now`. Most ticks are for a broadcast, so that timer is tested first.
+    pub(crate) fn needs_tick(&self, now: Time) -> bool {
+        let is_due = |at: Option<Time>| at.is_some_and(|at| at <= now);
+        is_due(self.due_at(Timer::Broadcast)) || is_due(self.next_timeout())
     }
 
     /// The earliest of the timers that a call can set.
@@ -115,11 +135,14 @@ impl Hub {
     /// Handles all due timers. Each does a bounded amount of work, and is due again at once if work remains.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         self.inject_tick_defects(step);
-        for timer in Timer::ALL {
-            if self.due_at(timer).is_some_and(|at| at <= step.now) {
-                self.handle_due_timer(step, timer);
-            }
-        }
+        Timer::for_each(
+            #[inline(always)]
+            |timer| {
+                if self.due_at(timer).is_some_and(|at| at <= step.now) {
+                    self.handle_due_timer(step, timer);
+                }
+            },
+        );
     }
 
     #[inline(always)]

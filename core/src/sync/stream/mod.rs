@@ -414,6 +414,10 @@ impl Outbound {
 
     /// When to retransmit, or to begin a new epoch.
     pub(crate) fn deadline(&self) -> Option<Time> {
+        if !self.has_overflowed && self.unacked.is_empty() {
+            return None;
+        }
+
         let by_size = self
             .unacked
             .front()
@@ -424,7 +428,7 @@ impl Outbound {
         } else {
             RETRANSMIT_TIMEOUT * times
         };
-        (self.has_overflowed || !self.unacked.is_empty()).then(|| self.progress_at + wait)
+        Some(self.progress_at + wait)
     }
 
     /// Like [`Outbound::deadline`], but waits at least `timeout` for an acknowledgement, and twice that after a retry.
