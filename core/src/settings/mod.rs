@@ -172,7 +172,14 @@ impl Settings {
             .with_orders_applied(&self.configured)
             .unwrap_or_else(|| effective.clone());
 
-        let before = core::mem::replace(&mut self.wished_shared, SharedValues::of(&self.wish));
+        // Each step compares the wish with the agreement, which is quick only for clones.
+        let wished = SharedValues::of(&self.wish);
+        let wished = if wished == self.agreed.shared {
+            self.agreed.shared.clone()
+        } else {
+            wished
+        };
+        let before = core::mem::replace(&mut self.wished_shared, wished);
         self.overridden = overridden(&self.configured, &self.wished_shared);
         before != self.wished_shared
     }
