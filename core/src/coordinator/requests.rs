@@ -236,6 +236,10 @@ impl Hub {
     /// Runs at the end of each step. Delivers the decisions on starts that the step has made or received, and answers
     /// the get-or-starts whose children have changed.
     pub(super) fn advance_get_or_starts(&mut self, step: &mut Step<'_>) {
+        if step.start_decisions.is_empty() && step.awaited_changes.is_empty() {
+            return;
+        }
+
         for (number, decision) in core::mem::take(&mut step.start_decisions) {
             match self.get_or_starts.remove_forwarded(number) {
                 Some(call) => self.calls.reply(step, &self.site, &call, Ok(decision.encode())),

@@ -97,6 +97,10 @@ impl Placement {
 
     /// Emits the notices of this step.
     pub(crate) fn emit_notices(&mut self, step: &mut Step<'_>) {
+        if self.notices.unsent.is_empty() {
+            return;
+        }
+
         for ((node, cause), instances) in core::mem::take(&mut self.notices.unsent) {
             step.fx
                 .push(Effect::BeforeMove { hub: step.hub.clone(), cause, node, instances });

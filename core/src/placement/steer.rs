@@ -264,6 +264,10 @@ impl Placement {
 
     /// Takes the callers that wait for the drain: all if it `is_over`, and otherwise those whose deadlines have passed.
     pub(crate) fn take_drain_callers(&mut self, now: Time, is_over: bool) -> Vec<RequestId> {
+        if self.moves.drain_callers.is_empty() {
+            return Vec::new();
+        }
+
         self.moves
             .drain_callers
             .extract_if(.., |(_, deadline)| is_over || *deadline <= now)

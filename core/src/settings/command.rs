@@ -110,6 +110,10 @@ impl Settings {
     ) -> Option<SettingsSwitch> {
         let Settings { agreed, overridden, .. } = self;
         let is_outdated = agreed.generation < self.restored_generation();
+        if !is_outdated && agreed.orders.names().next().is_none() {
+            return None;
+        }
+
         let is_needless = |name: &&SmolStr| {
             overridden.iter().all(|(other, _)| other != *name)
                 && self

@@ -68,6 +68,10 @@ impl core::hash::Hash for FailedHandovers {
 impl Supervisor {
     /// Records and logs the handovers that have failed in this step.
     pub(crate) fn note_failed_handovers(&mut self, step: &mut Step<'_>) {
+        if step.failed_handovers.is_empty() {
+            return;
+        }
+
         for (key, to, reason) in step.failed_handovers.drain(..) {
             let reason = truncate_error(reason);
             if let Some(times) = self.failed_handovers.count_failure(step.now) {

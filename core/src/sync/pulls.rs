@@ -282,6 +282,10 @@ impl Pulls {
     /// Begins the next queued comparison, unless this node still expects a prompt answer in another. If the node
     /// `decides`, a comparison that closes a gap does not wait for that.
     pub(crate) fn begin(&mut self, now: Time, decides: bool) -> Option<NodeId> {
+        if self.queue.is_empty() && self.comparisons.is_empty() {
+            return None;
+        }
+
         if self.expects_listing_until().is_none_or(|until| until <= now) {
             while let Some(peer) = self.first_parked().map(|parked| parked.peer.clone()) {
                 self.restart(&peer);
@@ -474,6 +478,10 @@ impl Pulls {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
+        if self.comparisons.is_empty() {
+            return None;
+        }
+
         let overdue = self.in_flight().map(Comparison::overdue_at).min();
         let silent = self
             .in_flight()

@@ -124,6 +124,10 @@ impl Driver {
     }
 
     fn open_direct_routes(&mut self) {
+        if self.delivered_to.is_empty() {
+            return;
+        }
+
         for (hub, sequence) in self.delivered_to.drain(..) {
             if let Some(core) = self.node.hub(&hub) {
                 self.children.open_route(core, sequence);

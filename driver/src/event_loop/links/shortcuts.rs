@@ -132,6 +132,10 @@ impl Driver {
             self.renew_shortcut(now, key);
         }
 
+        if self.shortcuts.called_children.is_empty() {
+            return;
+        }
+
         for (hub, id) in take(&mut self.shortcuts.called_children) {
             if let Some((peer, copy)) = self.node.remote_copy(&hub, &id)
                 && !self.children.has_changing_instance(&self.node, &hub, &id)
