@@ -63,7 +63,10 @@ impl TryFrom<&Message> for Packet {
         if let Some(packet) = message.open() {
             return Ok(packet);
         }
-        transcode(message).map(protocol::Message::restored).map(Packet)
+
+        let mut message: protocol::Message = transcode(message)?;
+        message.restore();
+        Ok(Packet(message))
     }
 }
 

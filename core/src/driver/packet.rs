@@ -68,14 +68,16 @@ impl Packet {
 
     /// Like [`Packet::decode`], but a large payload shares the memory of `frame`.
     #[doc(hidden)]
+    #[inline]
     pub fn decode_shared(frame: &Bytes) -> Result<Self, DecodeError> {
         tail::decode(frame).map(Self)
     }
 
     /// Like [`Packet::encode_frame`], but returns a large payload instead of copying it. Write the payload after `out`.
     #[doc(hidden)]
-    pub fn encode_frame_head(self, version: u16, out: &mut Vec<u8>) -> Result<Option<Bytes>, EncodeError> {
-        tail::encode_frame(version, self.0, out)
+    #[inline]
+    pub fn encode_frame_head(mut self, version: u16, out: &mut Vec<u8>) -> Result<Option<Bytes>, EncodeError> {
+        tail::encode_frame(version, &mut self.0, out)
     }
 
     /// Whether the receiver may handle this packet ahead of its backlog, so that a busy node neither looks dead nor

@@ -57,6 +57,7 @@ impl SendQueue {
     }
 
     /// Appends a message to the queue that `lane` selects, unless that queue is full.
+    #[inline]
     pub fn enqueue(&mut self, lane: Lane, message: Packet) -> Pushed {
         let weight = weight(&message.0);
         match lane {
@@ -81,6 +82,7 @@ impl SendQueue {
     /// Appends a message to the bulk lane only if that lane stays at most half full, so that the message causes no
     /// congestion. Returns false if it has dropped the message.
     #[doc(hidden)]
+    #[inline]
     pub fn offer(&mut self, message: Packet) -> bool {
         let weight = weight(&message.0);
         let has_room = !self.is_congested && self.bulk.bytes() + weight <= self.high_watermark / 2;

@@ -71,8 +71,10 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
 /// # Errors
 /// When the message does not fit into a frame, or the version has no such message. `out` is then unchanged.
 pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    let message = message.in_version(version).filter(|_| VERSIONS.contains(&version));
-    encode_versioned(version, &*message.ok_or(EncodeError::Version(version))?, out)
+    match &message.in_version(version) {
+        Some(message) if VERSIONS.contains(&version) => encode_versioned(version, &**message, out),
+        _ => Err(EncodeError::Version(version)),
+    }
 }
 
 /// Appends the byte that identifies `version`, and then `message`. On an error, `out` is unchanged.
@@ -126,13 +128,18 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 
     let (&first, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
     let version = version::of_first_byte(first).ok_or(DecodeError::Version(first))?;
-    let message: Message = decode_body(body)?;
-    // Reject content that the claimed version lacks: a node of that version could not have decoded it.
-    if !matches!(message.in_version(version), Some(Cow::Borrowed(_))) {
-        return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
+
+    // A message is large, so it stays inside the result.
+    let mut decoded = decode_body::<Message>(body);
+    if let Ok(message) = &mut decoded {
+        // Reject content that the claimed version lacks: a node of that version could not have decoded it.
+        if !matches!(message.in_version(version), Some(Cow::Borrowed(_))) {
+            return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
+        }
+        message.restore();
     }
 
-    Ok(message.restored())
+    decoded
 }
 
 /// The bincode configuration. Bincode counts a number's size in memory against its limit, and eight bytes in memory may

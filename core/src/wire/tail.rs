@@ -40,15 +40,15 @@ fn length_prefix(len: usize) -> Option<[u8; LENGTH_PREFIX_LEN]> {
         .then_some([252, a, b, c, d])
 }
 
-/// Appends a frame to `out`. Returns a large payload, which belongs after `out`, instead of appending it.
+/// Appends a frame to `out`. Takes a large payload out of `message` and returns it: it belongs after `out`.
 pub(crate) fn encode_frame(
     version: u16,
-    mut message: Message,
+    message: &mut Message,
     out: &mut Vec<u8>,
 ) -> Result<Option<Bytes>, EncodeError> {
-    let large = tail(&mut message).and_then(|payload| Some((length_prefix(payload.len())?, mem::take(payload))));
+    let large = tail(message).and_then(|payload| Some((length_prefix(payload.len())?, mem::take(payload))));
     let start = out.len();
-    codec::encode_frame(version, &message, out)?;
+    codec::encode_frame(version, message, out)?;
 
     let Some((length, payload)) = large else { return Ok(None) };
     out.pop();
@@ -78,7 +78,8 @@ fn decode_large(frame: &Bytes) -> Option<Message> {
     // empty payload could complete a number that has begun in the head.
     let mut message = codec::decode(&[&frame[..at], &[1, 0]].concat()).ok()?;
     *tail(&mut message).filter(|payload| payload.len() == 1)? = frame.slice(at + LENGTH_PREFIX_LEN..);
-    Some(message.restored())
+    message.restore();
+    Some(message)
 }
 
 #[cfg(test)]
@@ -100,11 +101,11 @@ mod tests {
     }
 
     /// Encodes and decodes in both ways, and returns whether each direction has avoided the copy.
-    fn compare(version: u16, message: Message) -> (bool, bool) {
+    fn compare(version: u16, mut message: Message) -> (bool, bool) {
         let mut plain = alloc::vec![7];
         let mut head = alloc::vec![7];
         let expected = codec::encode_frame(version, &message, &mut plain);
-        let rest = encode_frame(version, message, &mut head);
+        let rest = encode_frame(version, &mut message, &mut head);
         assert_eq!(rest.clone().map(drop), expected);
         let rest = rest.ok().flatten();
         assert!([&head, rest.as_deref().unwrap_or_default()].concat() == plain);

@@ -288,10 +288,9 @@ impl Message {
 
     /// Converts a decoded message from its wire form back to the newest types: a `Call` that encodes a `StartOnce`
     /// becomes a `StartOnce` again.
-    pub(crate) fn restored(mut self) -> Self {
-        if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = &mut self {
+    pub(crate) fn restore(&mut self) {
+        if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = self {
             body.restore_start();
         }
-        self
     }
 }
