@@ -75,6 +75,10 @@ impl BulkQueue {
     /// Moves about `room` bytes of small calls and replies to `into`, and as many bytes of other messages, so that
     /// neither queue starves the other. If the link's `version` is given, a large message may be split into parts.
     pub(super) fn take(&mut self, room: usize, version: Option<u16>, into: &mut Vec<Packet>) {
+        if self.express.is_empty() && self.regular.is_empty() {
+            return;
+        }
+
         let last = self.regular.front().map_or(u64::MAX, |first| first.position + MAX_OVERTAKES);
         let mut taken = 0;
         while let Some(entry) = self.express.pop_front_if(|entry| taken < room && entry.position <= last) {
@@ -102,7 +106,11 @@ impl BulkQueue {
                     self.regular_calls.remove(id);
                 }
             }
-            into.push(part.unwrap_or(message));
+
+            match part {
+                Some(part) => into.push(part),
+                None => into.push(message),
+            }
         }
     }
 

@@ -95,7 +95,9 @@ impl SendQueue {
     /// Moves all probes and about `room` bytes of other messages to `into`. Returns true if that ends a congestion:
     /// report [`Drained`](crate::driver::LinkEvent::Drained).
     pub fn dequeue(&mut self, room: usize, into: &mut Vec<Packet>) -> bool {
-        into.extend(self.probes.drain(..));
+        if !self.probes.is_empty() {
+            into.extend(self.probes.drain(..));
+        }
         self.probe_bytes = 0;
         self.bulk.take(room, self.version, into);
         let drained = self.is_congested && self.bulk.bytes() <= self.high_watermark / 4;
