@@ -32,6 +32,8 @@ pub(crate) const MAX_CHUNK_BYTES: usize = 64 << 10;
 const HEAD_BYTES: usize = 4 << 10;
 /// The least that the messages of one read take from the budget.
 const MIN_READ_COST: usize = 1_024;
+/// The reader's list of messages keeps room for this many after a burst.
+const MAX_SPARE_MESSAGES: usize = 64;
 /// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
 const MAX_BUFFER_BYTES: usize = 256 << 10;
 /// If a large write takes this long, the link counts as slow for [`SLOW_MODE_DURATION`], and sends large messages in parts.
@@ -87,13 +89,15 @@ impl<R: Runtime> Link<R> {
         let mut chunk = vec![0; MAX_CHUNK_BYTES].into_boxed_slice();
         let mut shortcuts = shortcuts::Receiver::new(&self.node, self.id);
         let mut follows_large_frame = false;
+        let mut messages = Vec::new();
         loop {
-            match self.decode(&mut frames) {
-                Ok((messages, bytes)) => {
-                    let is_driver_alive = self.forward_to_driver(messages, bytes, &mut shortcuts).await;
+            match self.decode(&mut frames, &mut messages) {
+                Ok(bytes) => {
+                    let is_driver_alive = self.forward_to_driver(&mut messages, bytes, &mut shortcuts).await;
                     if !is_driver_alive {
                         return SmolStr::new_static("the node has ended");
                     }
+                    messages.shrink_to(MAX_SPARE_MESSAGES);
                 }
                 Err(why) => {
                     self.node.stats.frames_bad.increment();
@@ -138,31 +142,31 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// Sends the messages that no shortcut takes to the driver, and waits for room if necessary. Returns false if the
-    /// driver has ended.
+    /// Sends the messages that no shortcut takes to the driver, and waits for room if necessary. Leaves `messages`
+    /// empty. Returns false if the driver has ended.
     async fn forward_to_driver(
         &self,
-        mut messages: Vec<Packet>,
+        messages: &mut Vec<Packet>,
         bytes: usize,
         shortcuts: &mut shortcuts::Receiver<'_>,
     ) -> bool {
         let must_answer = self
             .urgent
             .pulse()
-            .answer_pings(&mut messages, || self.node.stall_guard.stall(self.runtime.now()));
+            .answer_pings(messages, || self.node.stall_guard.stall(self.runtime.now()));
         if must_answer {
             self.outbox.push(Lane::Probe, Packet::KEEPALIVE);
             self.outbox.flush();
         }
 
-        let has_urgent = self.urgent.extract_urgent(&mut messages);
+        let has_urgent = self.urgent.extract_urgent(messages);
         let must_wake_driver = has_urgent && self.node.urgent.add(&self.member);
         if must_wake_driver {
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.events.try_send(SessionEvent::Urgent);
         }
 
-        let handled = shortcuts.take(&self.runtime, &mut messages).await;
+        let handled = shortcuts.take(&self.runtime, messages).await;
         if messages.is_empty() {
             return true;
         }
@@ -177,14 +181,16 @@ impl<R: Runtime> Link<R> {
         }
 
         let Some(room) = room else { return false };
+
+        // Most reads bring one message, and the room for several would be a large allocation.
+        let messages = std::mem::replace(messages, Vec::with_capacity(1));
         let event = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled, room };
         let Err(refused) = self.events.try_send(event) else { return true };
         self.events.send(refused.into_inner()).await.is_ok()
     }
 
-    /// Decodes all complete frames that have arrived. Also returns their size.
-    fn decode(&self, frames: &mut FrameReader) -> Result<(Vec<Packet>, usize), SmolStr> {
-        let mut messages = Vec::new();
+    /// Decodes all complete frames that have arrived into the empty list `messages`. Returns their size.
+    fn decode(&self, frames: &mut FrameReader, messages: &mut Vec<Packet>) -> Result<usize, SmolStr> {
         let mut bytes = 0;
         while let Some(payload) = frames.next().map_err(|error| format_smolstr!("bad frame: {error}"))? {
             bytes += payload.len();
@@ -193,7 +199,7 @@ impl<R: Runtime> Link<R> {
         }
 
         self.node.stats.frames_received.add(messages.len() as u64);
-        Ok((messages, bytes))
+        Ok(bytes)
     }
 
     /// Writes the outbox's messages until the outbox is closed, the stream fails, or the reader ends. Sending on
