@@ -56,7 +56,14 @@ impl OriginTable {
     }
 
     pub(super) fn into_members(mut self) -> Vec<Member> {
-        mem::take(&mut *self.members).into_values().collect()
+        self.take_members()
+    }
+
+    /// Empties the table, and keeps its memory for the next message.
+    fn take_members(&mut self) -> Vec<Member> {
+        let members = self.members.values().cloned().collect();
+        self.members.clear();
+        members
     }
 
     /// Whether the next entry might overflow the table. One stop can name starts from up to [`MAX_CONCURRENT_STARTS`] different
@@ -298,11 +305,16 @@ impl Outbox {
         }
 
         let mut batch = mem::take(&mut self.open_batch);
-        batch.origins = mem::take(&mut self.origin_table).into_members();
+        batch.origins = self.origin_table.take_members();
 
         let origins: usize = batch.origins.iter().map(|member| member.node.as_str().len() + 10).sum();
         let bytes = mem::take(&mut self.bytes) + origins + 16;
         self.closed_bytes += bytes;
+
+        // Most broadcasts have one batch, and the room for several would be a large allocation.
+        if self.closed_batches.is_empty() {
+            self.closed_batches.reserve_exact(1);
+        }
         self.closed_batches.push((batch, bytes));
     }
 
