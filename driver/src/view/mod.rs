@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
 use process_hub_core::Mismatch;
-use process_hub_core::id::{ChildId, Kind, Member, NodeId, Pid, Token};
+use process_hub_core::id::{Boot, ChildId, Kind, Member, NodeId, Pid, Token};
 use process_hub_core::registry::{Lookup, Placement};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{SharedSettings, Steering};
@@ -41,7 +41,8 @@ pub(crate) struct ReadView {
     local: NodeId,
     /// How many copies of each child are to run.
     wanted_copies: AtomicUsize,
-    member_cells: Mutex<BTreeMap<Member, Arc<MemberCell>>>,
+    /// The boot leads the key, because numbers are quicker to order than names.
+    member_cells: Mutex<BTreeMap<(Boot, NodeId), Arc<MemberCell>>>,
     /// Counts how often the hub was locked or unlocked. The count is odd while the hub is locked for lack of a quorum;
     /// the mirror may then be out of date.
     lock_changes: AtomicU64,
@@ -58,6 +59,7 @@ pub(crate) struct ReadView {
 }
 
 /// How a child's entry has changed.
+#[derive(Default)]
 pub(crate) struct RowChange {
     /// The child's previous node, if the child has just moved to this one.
     pub(crate) came_from: Option<NodeId>,
@@ -165,38 +167,38 @@ impl ReadView {
     /// already running.
     pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> RowChange {
         let hash = self.hash(id);
-        let mut row = None;
-        if let Some(Lookup { spec, placements }) = lookup {
-            let row = row.insert(Row { id: id.clone(), spec, copies: SmallVec::new() });
-            for placement in placements {
-                row.copies.push(self.new_copy(placement, found));
-            }
+        let Some(Lookup { spec, placements }) = lookup else {
+            self.remove(hash, id);
+            return RowChange::default();
+        };
+
+        let mut new = Row { id: id.clone(), spec, copies: SmallVec::new() };
+        for placement in &placements {
+            new.copies.push(self.new_copy(placement, found));
         }
 
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
-        let old = shard.get_mut(hash, id);
-        update_copy_counts(old.as_deref(), row.as_ref());
+        let Some(old) = shard.get_mut(hash, id) else {
+            update_copy_counts(&[], &new.copies);
+            let new_spec = new.spec.clone();
+            shard.insert(hash, new);
+            return RowChange { came_from: None, new_spec };
+        };
 
-        let known = old.as_ref().and_then(|old| old.spec.as_ref()).map(Arc::as_ptr);
-        let new_spec = row
-            .as_ref()
-            .and_then(|row| row.spec.as_ref())
-            .filter(|spec| known != Some(Arc::as_ptr(spec)));
-        let mut applied = RowChange { came_from: None, new_spec: new_spec.cloned() };
-        match (old, row) {
-            (Some(old), Some(mut new)) => {
-                let wanted = self.wanted_copies.load(Ordering::Relaxed);
-                applied.came_from = old.move_source(&new, &self.local, wanted);
-                new.flag_earlier_starts(old);
-                new.keep_ended_copies(old, wanted);
-                *old = new;
-            }
-            (None, Some(new)) => shard.insert(hash, new),
-            (Some(_), None) => shard.remove(id, |id| self.hash(id)),
-            (None, None) => {}
+        update_copy_counts(&old.copies, &new.copies);
+        let is_known = old.spec.as_ref().map(Arc::as_ptr) == new.spec.as_ref().map(Arc::as_ptr);
+        let new_spec = if is_known { None } else { new.spec.clone() };
+        let came_from = new.succeed(old, &self.local, self.wanted_copies.load(Ordering::Relaxed));
+        *old = new;
+        RowChange { came_from, new_spec }
+    }
+
+    fn remove(&self, hash: u64, id: &ChildId) {
+        let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(old) = shard.get(hash, id) {
+            update_copy_counts(&old.copies, &[]);
+            shard.remove(id, |id| self.hash(id));
         }
-
-        applied
     }
 
     /// Replaces a child's spec with another spec of the same start.
@@ -212,7 +214,7 @@ impl ReadView {
     /// row may never have listed that copy, if it started and ended between two calls of `apply`.
     pub(crate) fn record_predecessor(&self, id: &ChildId, pid: &Pid) {
         let hash = self.hash(id);
-        let member = self.cell(pid.member());
+        let member = self.cell(pid);
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let Some(row) = shard.get_mut(hash, id) else { return };
         if row.copies.len() < self.wanted_copies.load(Ordering::Relaxed) && !row.is_on(&pid.node) {
@@ -236,8 +238,8 @@ impl ReadView {
     /// raised its boot to supersede an earlier process with the same name.
     pub(crate) fn install_members(&self, members: Vec<Member>, shown: &[Member]) {
         let mut cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
-        cells.retain(|member, cell| {
-            let stays = shown.contains(member);
+        cells.retain(|_, cell| {
+            let stays = shown.contains(&cell.member);
             if !stays {
                 cell.is_alive.store(false, Ordering::Release);
             }
@@ -255,37 +257,36 @@ impl ReadView {
         }
     }
 
-    fn new_copy(&self, placement: Placement, found: bool) -> PlacedCopy {
-        let Placement { pid, role, token } = placement;
-        let sequence = pid.sequence;
-        let issuer = Member { node: token.node, boot: token.boot };
-        let member = self.cell(pid.member());
-        let issuer = (issuer != member.member).then(|| Box::new(issuer));
+    fn new_copy(&self, Placement { pid, role, token }: &Placement, found: bool) -> PlacedCopy {
+        let is_own_issuer = token.boot == pid.boot && token.node == pid.node;
+        let issuer = (!is_own_issuer).then(|| Box::new(Member { node: token.node.clone(), boot: token.boot }));
         PlacedCopy {
-            member,
-            sequence,
+            member: self.cell(pid),
+            sequence: pid.sequence,
             token_counter: token.counter,
             issuer,
             lineage: token.lineage,
-            role,
+            role: *role,
             has_ended: false,
             is_of_earlier_start: false,
             counts_as_running: found,
         }
     }
 
-    fn cell(&self, member: Member) -> Arc<MemberCell> {
+    /// The cell of the member that runs `pid`.
+    fn cell(&self, pid: &Pid) -> Arc<MemberCell> {
+        let key = (pid.boot, pid.node.clone());
         let mut cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(cell) = cells.get(&member) {
+        if let Some(cell) = cells.get(&key) {
             return cell.clone();
         }
 
         let cell = Arc::new(MemberCell {
-            member: member.clone(),
+            member: pid.member(),
             is_alive: AtomicBool::new(true),
             copy_count: AtomicUsize::new(0),
         });
-        cells.insert(member, cell.clone());
+        cells.insert(key, cell.clone());
         cell
     }
 
@@ -488,20 +489,24 @@ impl ReadView {
 
 /// Updates the members' copy counts when `new` replaces `old`. A member with a copy in both rows is not touched, so
 /// readers never see its count flicker.
-fn update_copy_counts(old: Option<&Row>, new: Option<&Row>) {
-    fn exclusive_counts<'a>(row: Option<&'a Row>, other: Option<&'a Row>) -> impl Iterator<Item = &'a AtomicUsize> {
-        let cells = |row: Option<&'a Row>| row.into_iter().flat_map(Row::live).map(|placed| &placed.member);
-        let first = cells(row)
-            .enumerate()
-            .filter(move |(at, cell)| !cells(row).take(*at).chain(cells(other)).any(|same| Arc::ptr_eq(same, cell)));
-        first.map(|(_, cell)| &cell.copy_count)
-    }
+#[inline]
+fn update_copy_counts(old: &[PlacedCopy], new: &[PlacedCopy]) {
+    // Whether this is the member's first live copy in `copies`, and `others` has none.
+    let is_exclusive = |at: usize, copies: &[PlacedCopy], others: &[PlacedCopy]| {
+        let placed = &copies[at];
+        let is_beside = |other: &PlacedCopy| other.is_live() && Arc::ptr_eq(&other.member, &placed.member);
+        placed.is_live() && !copies[..at].iter().any(is_beside) && !others.iter().any(is_beside)
+    };
 
-    for copies in exclusive_counts(old, new) {
-        copies.fetch_sub(1, Ordering::Relaxed);
+    for (at, placed) in old.iter().enumerate() {
+        if is_exclusive(at, old, new) {
+            placed.member.copy_count.fetch_sub(1, Ordering::Relaxed);
+        }
     }
-    for copies in exclusive_counts(new, old) {
-        copies.fetch_add(1, Ordering::Relaxed);
+    for (at, placed) in new.iter().enumerate() {
+        if is_exclusive(at, new, old) {
+            placed.member.copy_count.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 
@@ -512,6 +517,19 @@ impl Row {
 
     fn is_on(&self, node: &NodeId) -> bool {
         self.copies.iter().any(|placed| placed.node() == node)
+    }
+
+    /// Takes over the history of the copies in `before`, the previous version of this row. Returns the node from which
+    /// the child has moved to node `here`, if it has.
+    fn succeed(&mut self, before: &mut Row, here: &NodeId, wanted: usize) -> Option<NodeId> {
+        if before.copies.is_empty() {
+            return None;
+        }
+
+        let came_from = before.move_source(self, here, wanted);
+        self.flag_earlier_starts(before);
+        self.keep_ended_copies(before, wanted);
+        came_from
     }
 
     /// If `next`, the updated version of this row, adds a copy on node `here`, returns the node of the replaced copy.
