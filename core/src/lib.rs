@@ -81,6 +81,7 @@ pub mod content;
 mod coordinator;
 mod disk;
 pub mod driver;
+mod few;
 mod founding;
 pub mod hashing;
 #[doc(hidden)]

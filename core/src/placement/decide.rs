@@ -9,6 +9,7 @@ use core::cmp::Reverse;
 use smallvec::SmallVec;
 
 use crate::driver::StopReason;
+use crate::few::collect_few;
 use crate::id::{Boot, NodeId};
 use crate::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping};
 use crate::protocol::{Act, Stamp};
@@ -332,7 +333,7 @@ impl<'a> Planner<'a> {
     /// The claims in `state`: first those on target nodes, in the order of the targets, then the others by descending
     /// `rank`.
     fn claims_in(&self, state: RowState) -> ShortList<&'a Claim<'a>> {
-        let mut claims: ShortList<_> = self.claims.iter().filter(|claim| claim.is_current_in(state)).collect();
+        let mut claims: ShortList<_> = collect_few(self.claims.iter().filter(|claim| claim.is_current_in(state)));
         let place = |claim: &Claim<'_>| self.targets.iter().position(|node| *node == claim.node).unwrap_or(usize::MAX);
         claims.sort_by_key(|claim| (place(claim), Reverse(claim.rank())));
         claims

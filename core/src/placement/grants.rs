@@ -101,7 +101,8 @@ impl Grants {
         let stands = |one: &PendingGrant| {
             one.withdrawal_op.is_none() && Some(one.start) == start && decision.contains(&one.grant)
         };
-        let others = self.pending.get(key).into_iter().flatten().filter(|one| !stands(one));
+        let Some(pending) = self.pending.get(key) else { return ShortList::new() };
+        let others = pending.iter().filter(|one| !stands(one));
         others
             .map(|one| ContradictedGrant {
                 to: one.grant.to.clone(),

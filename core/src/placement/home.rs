@@ -6,6 +6,7 @@ use super::decide::{Claim, Grant, Policy, ShortList, decide};
 use super::sabotage::decide_wrongly;
 use super::targets::{TargetInputs, targets};
 use crate::config::{Migration, Model, Partition};
+use crate::few::collect_few;
 use crate::hashing::Subject;
 use crate::id::NodeId;
 use crate::protocol::{Act, RowState, Stamp, WireGrant};
@@ -90,12 +91,8 @@ impl Site {
         };
 
         // A lost member's row stays until it is swept, but its copy no longer counts.
-        record
-            .rows()
-            .iter()
-            .filter(|row| self.registry.is_visible(row.host))
-            .map(claim)
-            .collect()
+        let visible = record.rows().iter().filter(|row| self.registry.is_visible(row.host));
+        collect_few(visible.map(claim))
     }
 
     fn policy(&self, record: &Record) -> Policy {
@@ -252,7 +249,7 @@ impl Placement {
         let passed_over = self.skipped_owners(site, subject, &owners, claims);
         let is_barred =
             |node: &&NodeId| (site.view.is_cordoned_for(node, subject) || passed_over.contains(node)) && is_new(node);
-        let cordoned: Owners<'a> = owners.iter().copied().filter(is_barred).collect();
+        let cordoned: Owners<'a> = collect_few(owners.iter().copied().filter(is_barred));
         let stand_ins = self.stand_ins(site, subject, &owners, &cordoned, claims);
         TargetInputs {
             members: site.view.members(),

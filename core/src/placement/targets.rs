@@ -11,6 +11,7 @@
 use core::cmp::Reverse;
 
 use super::decide::{Claim, ShortList};
+use crate::few::collect_few;
 use crate::id::NodeId;
 use crate::protocol::{Phase, RowState};
 use crate::view::{Members, Owners, ViewMember};
@@ -31,13 +32,12 @@ pub(super) struct TargetInputs<'a> {
 
 /// The nodes that should have a copy, at most `wanted.copies`. If only one copy is active, the first node is preferred.
 pub(super) fn targets<'a>(wanted: &TargetInputs<'a>, claims: &[Claim<'a>]) -> Owners<'a> {
-    let mut targets: Owners<'a> = wanted
-        .owners
-        .iter()
-        .copied()
-        .filter(|node| !wanted.cordoned.contains(node))
-        .chain(wanted.stand_ins.iter().copied())
-        .collect();
+    let open = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));
+    let mut targets: Owners<'a> = collect_few(open);
+    for node in &wanted.stand_ins {
+        targets.push(node);
+    }
+
     let unowned = targets.is_empty();
     let barred = !wanted.cordoned.is_empty();
     if !(wanted.paused || unowned || barred) {

@@ -20,6 +20,7 @@ pub(crate) use self::mark_hold::JoinStage;
 use self::mark_hold::MarkDebouncer;
 use self::shards::Shards;
 use crate::config::{Distribution, HubConfig, Redundancy};
+use crate::few::collect_few;
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Attributes, Mark, Pause, Phase};
@@ -487,7 +488,9 @@ impl View {
     }
 
     fn ring_owners(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
-        let Some(requires) = subject.required_labels() else { return self.ring.owners(subject.hash, copies).collect() };
+        let Some(requires) = subject.required_labels() else {
+            return collect_few(self.ring.owners(subject.hash, copies));
+        };
         let has = |node: &&NodeId| {
             self.members
                 .get(*node)
