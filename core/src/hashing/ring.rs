@@ -352,24 +352,27 @@ fn insert(old: &[u64], maker: &PointGenerator) -> Vec<u64> {
 
     let mut own = Vec::with_capacity(weight);
     for (stratum, mut place) in points.chunks_exact_mut(width + weight).enumerate() {
-        own.clear();
-        own.extend(maker.points(stratum as u64));
-        own.sort_unstable();
-
         let mut others = &old[stratum * width..(stratum + 1) * width];
-        if let ([point], true) = (&own[..], width <= SMALL_STRATUM) {
+        if weight == 1
+            && width <= SMALL_STRATUM
+            && let Some(point) = maker.points(stratum as u64).next()
+        {
             // For a small stratum, a branchless linear scan is fastest.
             let mut before = 0;
             for (at, other) in others.iter().enumerate() {
                 let other = raised(*other);
-                let behind = usize::from(other > *point);
+                let behind = usize::from(other > point);
                 place[at + behind] = other;
                 before += 1 - behind;
             }
 
-            place[before] = *point;
+            place[before] = point;
             continue;
         }
+
+        own.clear();
+        own.extend(maker.points(stratum as u64));
+        own.sort_unstable();
 
         for point in &own {
             // With normal weights a stratum has only one point per node. For so few points, a linear count is faster
