@@ -45,7 +45,8 @@ const MAX_DENSE_DEPTH: usize = 1_024;
 
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(crate) struct Error(Box<str>);
+#[allow(clippy::box_collection, reason = "with an error of one word, each element's result stays in registers")]
+pub(crate) struct Error(Box<String>);
 
 impl Error {
     #[cold]

@@ -321,24 +321,29 @@ macro_rules! integers {
     ($($method:ident => $visit:ident,)*) => {$(
         #[inline]
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
-            let token = match *self.rest {
-                // Fast path for the two encodings of a byte, since a `Vec<u8>` comes here for each element.
-                [value @ ..0x80, ref rest @ ..] | [0xcc, value, ref rest @ ..] => {
-                    self.rest = rest;
-                    self.option_depth = 0;
-                    Token::Unsigned(value.into())
+            #[inline(never)]
+            fn any_token<'de, V: Visitor<'de>>(reader: &mut Reader<'de>, visitor: V) -> Read<V::Value> {
+                let token = reader.token()?;
+                let exact = match token {
+                    Token::Unsigned(value) => value.try_into().ok(),
+                    Token::Signed(value) => value.try_into().ok(),
+                    _ => None,
+                };
+                match exact {
+                    Some(value) => visitor.$visit(value),
+                    None => reader.visit(token, visitor),
                 }
-                _ => self.token()?,
-            };
-            let exact = match token {
-                Token::Unsigned(value) => value.try_into().ok(),
-                Token::Signed(value) => value.try_into().ok(),
-                _ => None,
-            };
-            match exact {
-                Some(value) => visitor.$visit(value),
-                None => self.visit(token, visitor),
             }
+
+            // A `Vec<u8>` comes here for each element, so only the two encodings of a byte are inlined into its loop.
+            if let [byte @ ..0x80, ref rest @ ..] | [0xcc, byte, ref rest @ ..] = *self.rest
+                && let Ok(value) = u64::from(byte).try_into()
+            {
+                self.rest = rest;
+                self.option_depth = 0;
+                return visitor.$visit(value);
+            }
+            any_token(self, visitor)
         }
     )*};
 }
@@ -473,12 +478,13 @@ impl<'a, 'de> Items<'a, 'de> {
     /// Moves the reader to the next item. Returns false after the last item.
     #[inline]
     fn advance(&mut self) -> bool {
-        if let Some(byte) = self.bytes.next() {
-            self.reader.rest = &ENCODED_BYTES[usize::from(*byte)];
+        if let Some(left) = self.left.checked_sub(1) {
+            self.left = left;
             return true;
         }
-        let Some(left) = self.left.checked_sub(1) else { return false };
-        self.left = left;
+
+        let Some(byte) = self.bytes.next() else { return false };
+        self.reader.rest = &ENCODED_BYTES[usize::from(*byte)];
         true
     }
 

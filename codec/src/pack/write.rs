@@ -212,7 +212,6 @@ impl<'a> ser::Serializer for &'a mut Writer {
 
     scalars! {
         serialize_bool(bool) => write_bool,
-        serialize_u8(u8) => write_uint8,
         serialize_u16(u16) => write_uint,
         serialize_u32(u32) => write_uint,
         serialize_u64(u64) => write_uint,
@@ -224,6 +223,17 @@ impl<'a> ser::Serializer for &'a mut Writer {
         serialize_f64(f64) => write_f64,
         serialize_str(&str) => write_str,
         serialize_bytes(&[u8]) => write_bin,
+    }
+
+    /// Written here, so that the loop over a `Vec<u8>` makes no call for each element.
+    #[inline]
+    fn serialize_u8(self, value: u8) -> Written {
+        if value < 0x80 {
+            self.out.push(value);
+        } else {
+            self.out.extend_from_slice(&[UINT_8, value]);
+        }
+        Ok(())
     }
 
     fn serialize_u128(self, value: u128) -> Written {
