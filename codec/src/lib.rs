@@ -35,6 +35,8 @@ mod stack;
 #[cfg(test)]
 mod tests;
 
+use std::any::Any;
+
 use bytes::Bytes;
 use process_hub_core::config::limits;
 use serde::Serialize;
@@ -50,6 +52,12 @@ const PACK_PREFIX: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
 /// The bytes that follow [`PACK_PREFIX`] in sealed bincode (bincode with a fingerprint of its type). They are the
 /// header of an eight-byte MessagePack extension, which holds the fingerprint.
 const SEAL_HEADER: [u8; 2] = [0xd7, 0x10];
+
+/// The MessagePack marker of a blob whose length takes four bytes.
+const LARGE_BLOB: u8 = 0xc6;
+
+/// The smallest blob that [`decode_shared`] does not copy. A blob that is not copied keeps its whole buffer alive.
+const MIN_SHARED_LEN: usize = 128 << 10;
 
 /// Arguments of up to this many bytes always leave room in a spec for its metadata, id and kind.
 const SAFE_ARGS_LEN: usize = limits::SPEC - limits::METADATA - 1_024;
@@ -156,6 +164,28 @@ pub fn has_mark(bytes: &[u8]) -> bool {
 /// When `bytes` are not exactly one value of the type `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     read::<T, MAX_PAYLOAD_IN_MEMORY>(bytes, None)
+}
+
+/// Like [`decode`], but if the whole value is a large [`Bytes`], the result shares the memory of `bytes`.
+///
+/// # Errors
+/// As [`decode`].
+#[doc(hidden)]
+pub fn decode_shared<T: DeserializeOwned + 'static>(bytes: &Bytes) -> Result<T, Error> {
+    // Serde can give a `Bytes` only a slice to copy. So a `Bytes` inside another value cannot share memory.
+    let mut shared: Option<T> = None;
+    if let Some(blob) = (&mut shared as &mut dyn Any).downcast_mut::<Option<Bytes>>() {
+        *blob = large_blob(bytes);
+    }
+    shared.map_or_else(|| decode(bytes), Ok)
+}
+
+/// The content of `bytes`, if they are exactly one large blob in MessagePack.
+fn large_blob(bytes: &Bytes) -> Option<Bytes> {
+    let body = bytes.strip_prefix(&PACK_PREFIX)?.strip_prefix(&[LARGE_BLOB])?;
+    let (len, blob) = body.split_first_chunk()?;
+    let is_whole = u32::try_from(blob.len()) == Ok(u32::from_be_bytes(*len));
+    (is_whole && blob.len() >= MIN_SHARED_LEN).then(|| bytes.slice_ref(blob))
 }
 
 /// Decodes a child's state, in any form. A state may be larger than the values that [`decode`] accepts.

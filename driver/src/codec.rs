@@ -114,8 +114,8 @@ fn is_former_bincode<C: Child>(bytes: &[u8]) -> bool {
 
 /// Decodes a message, which a release with other parameters may have written.
 #[inline]
-pub(crate) fn decode_message<C: Child>(bytes: &[u8]) -> Result<C::Message, CodecError> {
-    decode(bytes).or_else(|error| parameters::decode(bytes, C::__MESSAGES).ok_or(error))
+pub(crate) fn decode_message<C: Child>(bytes: &Bytes) -> Result<C::Message, CodecError> {
+    decode_shared(bytes).or_else(|error| parameters::decode(bytes, C::__MESSAGES).ok_or(error))
 }
 
 /// Like [`decode_message`], for a message that may be as large as a state. `signatures` describe `T`.
@@ -143,6 +143,11 @@ pub(crate) fn encode_reply<C: Child>(reply: &C::Reply, asked_in: Encoding) -> Re
 /// Decodes one value, which must take up all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     codec::decode(bytes).map_err(from_codec)
+}
+
+/// Like [`decode`], but a value that is a large [`Bytes`] shares the memory of `bytes`.
+pub(crate) fn decode_shared<T: DeserializeOwned + 'static>(bytes: &Bytes) -> Result<T, CodecError> {
+    codec::decode_shared(bytes).map_err(from_codec)
 }
 
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.

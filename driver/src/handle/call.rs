@@ -278,7 +278,7 @@ impl Hub {
             }
         };
 
-        Ok(codec::decode(&reply?)?)
+        Ok(codec::decode_shared(&reply?)?)
     }
 
     /// Sends an encoded message. The ways through a witness and through the driver are boxed, because each remote call
