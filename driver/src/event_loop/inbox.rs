@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
 use process_hub_core::Time;
+use process_hub_core::driver::ChildEvent;
 use tokio::sync::mpsc;
 
 use crate::runtime::AnyRuntime;
@@ -123,6 +124,18 @@ impl Inbox {
         std::mem::take(&mut self.write_results)
     }
 
+    /// How many of the received reports say that an instance has started.
+    pub(crate) fn started_count(&self) -> usize {
+        let is_start = |it: &&ChildReport| matches!(it.report, Report::Event(ChildEvent::Started));
+        self.reports.iter().filter(is_start).count()
+    }
+
+    /// Adds a batch of the reports that have arrived since the last wait.
+    pub(crate) fn receive_more_reports(&mut self) {
+        let arrived = std::iter::from_fn(|| self.from_children.try_recv().ok());
+        self.reports.extend(arrived.take(MAX_BATCH));
+    }
+
     /// Waits for an input, or until the time `wake`. `now` may be slightly out of date.
     pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, now: Time, wake: Option<Time>) -> WakeReason {
         let due = wake.is_some_and(|at| at <= now);
@@ -200,6 +213,28 @@ mod tests {
 
     use super::*;
     use crate::testing::TestRuntime;
+
+    #[tokio::test(start_paused = true)]
+    async fn later_reports_join_the_received_ones_in_order() {
+        let (reports, from_children) = mpsc::unbounded_channel();
+        let mut inbox = Inbox::new(mpsc::channel(1).1, from_children, mpsc::channel(1).1, mpsc::unbounded_channel().1);
+        let runtime = AnyRuntime::new(TestRuntime::current());
+        let send = |sequence, report| reports.send(ChildReport { hub: HubId::new("hub").unwrap(), sequence, report });
+
+        send(0, ChildEvent::Started.into()).unwrap();
+        inbox.wait(&runtime, Time::ZERO, None).await;
+        send(1, Report::Room).unwrap();
+        for sequence in 2..MAX_BATCH as u64 + 2 {
+            send(sequence, ChildEvent::Started.into()).unwrap();
+        }
+
+        inbox.receive_more_reports();
+        assert_eq!((inbox.reports.len(), inbox.started_count()), (MAX_BATCH + 1, MAX_BATCH));
+
+        // The report beyond the batch still ends the next wait.
+        inbox.wait(&runtime, Time::ZERO, None).await;
+        assert!(inbox.reports.iter().map(|it| it.sequence).eq(0..MAX_BATCH as u64 + 2));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn other_inputs_overtake_a_burst_of_dropped_monitors() {

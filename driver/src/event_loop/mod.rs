@@ -243,7 +243,14 @@ impl Driver {
             }
 
             match woken {
-                WakeReason::Inputs => self.handle_inbox(&mut inbox).await,
+                WakeReason::Inputs => {
+                    if self.expects_more_starts(&inbox) {
+                        yield_now().await;
+                        inbox.receive_more_reports();
+                        self.read_clock();
+                    }
+                    self.handle_inbox(&mut inbox).await;
+                }
                 WakeReason::Time => {}
                 WakeReason::Busy => {
                     self.children.wakeups.release();
@@ -260,6 +267,13 @@ impl Driver {
             }
         }
         self.close(inbox).await;
+    }
+
+    /// Whether some instances have reported their starts, and others are about to. The first report may wake the driver
+    /// ahead of the other instances' tasks, and each start would then get a broadcast of its own.
+    fn expects_more_starts(&self, inbox: &Inbox) -> bool {
+        let started = inbox.started_count();
+        started > 0 && started < self.node.hubs().map(process_hub_core::Hub::starting_len).sum()
     }
 
     /// Handles urgent messages, runs due timers and periodic work, and flushes the links.
