@@ -79,15 +79,16 @@ impl PendingMoves {
             return Vec::new();
         }
 
+        // The round continues behind the cursor, and then wraps around.
+        let count = most.min(self.unchecked_count).min(self.moving.len());
         let after = (self.cursor.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let before = self.cursor.into_iter().flat_map(|last| self.moving.range(..=last));
-        let next: Vec<Dot> = self
-            .moving
-            .range(after)
-            .chain(before)
-            .map(|(dot, _)| *dot)
-            .take(most.min(self.unchecked_count))
-            .collect();
+        let mut next = Vec::with_capacity(count);
+        for (dot, _) in self.moving.range(after).take(count) {
+            next.push(*dot);
+        }
+        for dot in self.moving.keys().take(count - next.len()) {
+            next.push(*dot);
+        }
 
         self.unchecked_count = self.unchecked_count.min(self.moving.len()) - next.len();
         self.cursor = next.last().copied().or(self.cursor);

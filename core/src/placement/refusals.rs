@@ -199,6 +199,9 @@ impl Placement {
             return Some(unknown_kind(node, kind));
         }
 
+        if refusals.failed.is_empty() {
+            return None;
+        }
         self.failure_on_states(site, node, key, record).cloned()
     }
 

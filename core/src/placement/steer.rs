@@ -8,7 +8,7 @@ use crate::id::{ChildId, NodeId, RequestId};
 use crate::placement::Placement;
 use crate::placement::moves::{PendingMove, Stage};
 use crate::protocol::{Assignment, RowState};
-use crate::registry::{Dot, Key, Record, Row};
+use crate::registry::{Dot, Key, Record, Row, Start};
 use crate::site::Site;
 use crate::steering::{SteerError, Steered};
 use crate::step::Step;
@@ -62,14 +62,16 @@ impl PendingMove {
         let registry = &site.registry;
         let Stage::Pinned(wrote) = &self.stage else { return None };
         let id = self.key.id.clone();
-        if registry.assignment(&self.key, self.dot) != Some(wrote) {
+        let record = registry.record(&self.key);
+        let start = record.and_then(|record| record.starts().iter().find(|start| start.dot == self.dot));
+        if start.and_then(Start::pin) != Some(wrote) {
             return Some(Err(SteerError::Superseded(id)));
         }
 
         let Some(to) = &self.to else { return Some(Ok(Steered::Done)) };
         let serves =
             |row: &&Row| row.state == RowState::Running && registry.is_visible(row.host) && registry.node_of(row) == to;
-        let record = registry.record(&self.key)?;
+        let record = record?;
         if let Some(row) = record.rows().iter().find(serves) {
             return Some(Ok(Steered::Migrated(registry.pid(row))));
         }
