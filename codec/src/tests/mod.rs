@@ -12,6 +12,7 @@ use super::*;
 #[path = "../../../fuzz/bodies/values.rs"]
 mod values;
 
+mod large;
 mod manual;
 
 fn named<T: Serialize + DeserializeOwned>(value: &T) -> Bytes {

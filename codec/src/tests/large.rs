@@ -1,0 +1,65 @@
+//! The quick ways of bytes and blobs give the results of the general ones, and of `rmp-serde`.
+
+use super::*;
+
+/// Decodes the bytes as a list of `T`, and again as any value, which takes none of the quick ways.
+fn compare_readers<T: DeserializeOwned + Serialize>(bytes: &[u8]) {
+    let quick = decode::<Vec<T>>(bytes).ok().map(|list| json!(list));
+    let general = decode::<Value>(bytes).ok();
+    let general = general.filter(|value| Vec::<T>::deserialize(value).is_ok());
+    assert_eq!(quick, general);
+}
+
+/// Lists of numbers, most of them bytes.
+fn numbers() -> impl Strategy<Value = Vec<i64>> {
+    prop::collection::vec(prop_oneof![10 => 0..128_i64, 10 => 128..256_i64, 1 => -300..70_000_i64], 0..24)
+}
+
+/// The length of a MessagePack array of more than 65,535 bytes, of which `high` are above 127.
+fn array_len(len: usize, high: usize) -> usize {
+    PACK_PREFIX.len() + 5 + len + high
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn bytes_are_written_as_by_rmp_serde(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+        assert_eq!(named(&bytes)[PACK_PREFIX.len()..], rmp_serde::to_vec(&bytes).unwrap());
+        round_trip(bytes);
+    }
+
+    #[test]
+    fn integers_are_read_or_refused_as_any_value_is(numbers in numbers(), cut in 0..3_usize) {
+        let whole = named(&numbers);
+        let bytes = &whole[..whole.len().saturating_sub(cut).max(PACK_PREFIX.len() + 1)];
+        compare_readers::<u8>(bytes);
+        compare_readers::<i8>(bytes);
+        compare_readers::<u16>(bytes);
+        compare_readers::<i64>(bytes);
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(12) })]
+
+    #[test]
+    fn a_list_of_bytes_fits_up_to_its_exact_length(low in 66_000..70_000_usize, high in 0..40_usize) {
+        let value = [vec![7_u8; low], vec![200; high]].concat();
+        let plain_len = array_len(value.len(), high);
+        assert_eq!(encode_named(&value, plain_len).unwrap().len(), plain_len);
+
+        // The dense form has an empty table, and an extension with a header of six bytes.
+        let dense_len = PACK_PREFIX.len() + 4 + 6 + value.len();
+        let len = plain_len.min(dense_len);
+        assert_eq!(decode(&encode_named(&value, len).unwrap()).as_ref(), Ok(&value));
+        assert_eq!(encode_named(&value, len - 1), Err(Error::TooLarge { len, limit: len - 1 }));
+    }
+}
+
+#[test]
+fn a_wrong_element_keeps_its_error() {
+    let error = |bytes: &[u8]| decode::<Vec<i8>>(bytes).unwrap_err().to_string();
+    assert!(error(&named(&[1, 200])).ends_with("invalid value: integer `200`, expected i8"));
+    assert!(error(&named(&(1, "a".to_owned()))).ends_with("invalid type: string \"a\", expected i8"));
+}
