@@ -63,3 +63,41 @@ fn a_wrong_element_keeps_its_error() {
     assert!(error(&named(&[1, 200])).ends_with("invalid value: integer `200`, expected i8"));
     assert!(error(&named(&(1, "a".to_owned()))).ends_with("invalid type: string \"a\", expected i8"));
 }
+
+#[test]
+fn only_a_large_blob_shares_its_buffer() {
+    for len in [0, 70_000, MIN_SHARED_LEN - 1, MIN_SHARED_LEN, limits::PAYLOAD - 9] {
+        let blob = Bytes::from(vec![7; len]);
+        let encoded = named(&blob);
+        let buffer = Bytes::from([&encoded[..], &vec![0; limits::PAYLOAD]].concat());
+
+        let decoded: Bytes = decode_shared(&buffer.slice(..encoded.len())).unwrap();
+        assert!(decoded == blob);
+        assert_eq!(!buffer.is_unique(), len >= MIN_SHARED_LEN, "{len} bytes");
+    }
+}
+
+#[test]
+fn a_small_field_does_not_keep_a_large_message() {
+    let value = (Bytes::from_static(b"small"), Bytes::from(vec![7; MIN_SHARED_LEN]));
+    let encoded = named(&value);
+    let (small, _): (Bytes, Bytes) = decode_shared(&encoded).unwrap();
+    assert!(small == value.0 && encoded.is_unique());
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(64) })]
+
+    #[test]
+    fn sharing_changes_no_value_and_no_error(extra in 0..3_usize, at in 0..12_usize, bit in 0..8_u8) {
+        let whole = named(&Bytes::from(vec![7; MIN_SHARED_LEN - 1 + extra]));
+        let mut damaged = whole.to_vec();
+        damaged[at] ^= 1 << bit;
+        let longer = [&whole[..], &[0]].concat();
+
+        for bytes in [whole.slice(..whole.len() - 1), longer.into(), damaged.into(), whole] {
+            assert!(decode_shared::<Bytes>(&bytes) == decode(&bytes));
+            assert!(decode_shared::<String>(&bytes) == decode(&bytes));
+        }
+    }
+}
