@@ -57,6 +57,7 @@ impl SendQueue {
     }
 
     /// Appends a message to the queue that `lane` selects, unless that queue is full.
+    #[inline]
     pub fn enqueue(&mut self, lane: Lane, message: Packet) -> Pushed {
         let weight = weight(&message.0);
         match lane {
@@ -81,6 +82,7 @@ impl SendQueue {
     /// Appends a message to the bulk lane only if that lane stays at most half full, so that the message causes no
     /// congestion. Returns false if it has dropped the message.
     #[doc(hidden)]
+    #[inline]
     pub fn offer(&mut self, message: Packet) -> bool {
         let weight = weight(&message.0);
         let has_room = !self.is_congested && self.bulk.bytes() + weight <= self.high_watermark / 2;
@@ -93,7 +95,9 @@ impl SendQueue {
     /// Moves all probes and about `room` bytes of other messages to `into`. Returns true if that ends a congestion:
     /// report [`Drained`](crate::driver::LinkEvent::Drained).
     pub fn dequeue(&mut self, room: usize, into: &mut Vec<Packet>) -> bool {
-        into.extend(self.probes.drain(..));
+        if !self.probes.is_empty() {
+            into.extend(self.probes.drain(..));
+        }
         self.probe_bytes = 0;
         self.bulk.take(room, self.version, into);
         let drained = self.is_congested && self.bulk.bytes() <= self.high_watermark / 4;
