@@ -21,7 +21,7 @@ use super::{Facts, RefusedState};
 use crate::NotReady;
 use crate::id::{ChildId, Kind};
 use crate::protocol::{Phase, Refusal, RowState};
-use crate::registry::{Dot, Key, RangeStart, Row};
+use crate::registry::{Dot, Key, RangeStart, Record, Row};
 use crate::site::Site;
 use crate::time::Time;
 
@@ -344,28 +344,38 @@ impl Trouble {
         let only_leavers = self.gate != Gate::NewlyClosed && !self.failures.is_empty();
         let is_holder = |row: &Row| !only_leavers || site.view.is_leaving(site.registry.node_of(row));
 
-        let mut found = None;
-        let mut last = None;
-        for (at, (key, record)) in site.registry.range(&from, u64::MAX).take(most).enumerate() {
-            last = (at + 1 == most).then_some(key);
-
-            // A child that has stopped already can come at once, while one that serves may be busy for the whole try.
-            let has_ceased = has_ceased_to_serve(site, key);
+        let may_try = |key: &Key, record: &Record| {
             let is_untried = record.winner().is_some_and(|start| start.spec.kind == *kind)
                 && record.own_row().is_none()
                 && !self.has_failed(key);
-            let is_better = is_untried && (found.is_none() || has_ceased);
-            if is_better && record.peer_rows(&site.registry).any(is_holder) && placement.would_come_here(site, key) {
-                found = Some(key);
-                if has_ceased {
-                    break;
-                }
+            is_untried && record.peer_rows(&site.registry).any(is_holder) && placement.would_come_here(site, key)
+        };
+
+        // A child that has stopped already can come at once, while one that serves may be busy for the whole try.
+        let beginning = RangeStart::Hash(0);
+        let around = site
+            .registry
+            .range(&from, u64::MAX)
+            .chain(site.registry.range(&beginning, u64::MAX));
+        let has_stopped = |(key, record): &(&Key, &Record)| has_ceased_to_serve(site, key) && may_try(key, record);
+        if let Some((key, _)) = around.take(most).find(has_stopped) {
+            self.search_from = from.clone();
+            return Search::Found(key.clone());
+        }
+
+        for (at, (key, record)) in site.registry.range(&from, u64::MAX).take(most).enumerate() {
+            if may_try(key, record) {
+                self.search_from = RangeStart::After(key.clone());
+                return Search::Found(key.clone());
+            }
+
+            if at + 1 == most {
+                self.search_from = RangeStart::After(key.clone());
+                return Search::Unfinished;
             }
         }
 
-        let Some(reached) = found.or(last) else { return Search::Exhausted };
-        self.search_from = RangeStart::After(reached.clone());
-        found.map_or(Search::Unfinished, |key| Search::Found(key.clone()))
+        Search::Exhausted
     }
 
     fn next_failed_child(&self, Facts { site, placement, .. }: Facts<'_>) -> Option<Key> {
