@@ -18,6 +18,8 @@ const HANDING_ON: Duration = Duration::from_secs(4);
 const MINUTE: Duration = Duration::from_secs(60);
 /// A back-off that doubles stays well below this many tries in a minute.
 const TRIES_IN_A_MINUTE: usize = 12;
+/// A try has 5 s, which begin a little before its successor starts.
+const TURN: Duration = Duration::from_millis(4_500);
 /// A leave needs this much, besides the children's own work, to try each other node.
 const TRYING_TAKERS: Duration = Duration::from_secs(8);
 
@@ -107,7 +109,7 @@ fn repeated_tries(history: &History, report: &mut Report) {
         let earlier = Vec::from_iter(earlier.filter(is_alike));
 
         let now = this.lifetime.from;
-        let is_alone = !earlier.iter().any(|it| it.child != this.child && it.starting().contains(now));
+        let is_alone = !earlier.iter().any(|it| it.child != this.child && holds_turn(history, it, now));
         report.check(TRIES, is_alone, || {
             format!("two children try a failing node at once: {} at {now:.2?}", history.name_of(number))
         });
@@ -124,6 +126,15 @@ fn repeated_tries(history: &History, report: &mut Report) {
             format!("tries have no back-off: {} at {now:.2?} follows {count} others", history.name_of(number))
         });
     }
+}
+
+/// Whether a try is under way at `now`. A standby that idles for long, because its predecessor is busy, gives up its turn.
+fn holds_turn(history: &History, instance: &Instance, now: Time) -> bool {
+    let overdue = Span { from: instance.lifetime.from + TURN, to: now };
+    let callbacks = history.callbacks_of(instance.child).map(|(_, it)| it);
+    let own = callbacks.filter(|it| std::ptr::eq(&history.instances[it.instance], instance));
+    let at_work: Duration = own.map(|it| it.span.within(overdue)).sum();
+    instance.starting().contains(now) && at_work >= overdue.length()
 }
 
 /// Whether the child has failed on the instance's node before, and no child of its kind has succeeded there since,
