@@ -223,7 +223,8 @@ impl Replay<'_> {
                 let publisher = &history.instances[note.instance];
                 let serves = publisher.serves_since.is_some()
                     && publisher.served_at.is_some_and(|at| at <= note.at)
-                    && publisher.end.is_none_or(|(at, _)| note.at < at);
+                    && publisher.end.is_none_or(|(at, _)| note.at < at)
+                    && !has_serving_successor(history, note.instance, note.at);
                 let span = Span { from: subscription.since, to: history.rested_at.saturating_sub(DELIVERY) };
                 note.what == What::Publishes && publisher.child == *child && serves && span.contains(note.at)
             };
@@ -238,6 +239,14 @@ impl Replay<'_> {
                 });
         }
     }
+}
+
+/// A hot swap without handover runs two instances at once, and a subscriber follows the newer one.
+fn has_serving_successor(history: &History, instance: usize, at: Time) -> bool {
+    let mut newer = history
+        .instances_of(history.instances[instance].child)
+        .filter(|(other, _)| *other > instance);
+    newer.any(|(_, it)| it.serves_since.is_some_and(|since| since <= at) && it.lifetime.contains(at))
 }
 
 impl Belongings {
