@@ -116,8 +116,13 @@ impl Calls {
     #[must_use]
     pub(super) fn offer(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, number: u64) -> Option<LocalSend> {
         let site = routes.site;
-        let key = self.open.get(&number)?.key.clone();
-        if !self.is_waiting(&key, number) || !may_lack_receiver(site, &key) {
+        let call = self.open.get(&number)?;
+        let key = call.key.clone();
+
+        // A copy that stops without a state stays listed as running, and shows its end only by returning the cast.
+        let record = site.registry.record(&key);
+        let is_returned = record.is_some_and(|record| call.next_copy(record, &site.registry).is_none());
+        if !self.is_waiting(&key, number) || !(is_returned || may_lack_receiver(site, &key)) {
             return None;
         }
 

@@ -534,6 +534,22 @@ async fn a_call_from_stop_to_the_successor_follows_an_earlier_cast() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cast_is_kept_for_a_busy_child_that_stops_without_handover() {
+    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    pair.cast(0, Act::Work(3 * S)).await;
+
+    let cast = async {
+        sleep(200 * MS).await;
+        let began = Instant::now();
+        pair.cast(0, Act::Work(MS)).await;
+        began.elapsed()
+    };
+    let (_, waited) = tokio::join!(pair.leave(), cast);
+    assert!(waited < S, "{waited:?}");
+    assert_eq!(pair.count(0).await, 1);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_queued_call_from_stop_fails_at_once_when_the_successor_crashes() {
     for has_route in [false, true] {
         let pair = Pair::new(Migration::hot_swap().with_handover(), 1).await;
