@@ -25,7 +25,11 @@ const DEAF_PERIOD: u64 = 7;
 impl Calls {
     /// Accepts a local caller's call or cast. Ignores any other request.
     pub(crate) fn request(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, id: RequestId, request: Request) {
-        let Some(call) = Call::of_request(id, request, step.now) else { return };
+        let Some(mut call) = Call::of_request(id, request, step.now) else { return };
+
+        // The answer to the goodbye shows that the earlier casts have arrived. A later one could end with its link.
+        call.options.waits_for_room |= !call.options.is_call && routes.site.presence().has_sent_goodbye();
+
         if let Err(error) = self.check_new_call(step, routes, &call) {
             return call.answer(step, Err(error));
         }

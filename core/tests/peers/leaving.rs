@@ -7,7 +7,7 @@ use process_hub_core::config::{HubConfig, Migration, Partition};
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Boot, Member, RequestId};
 use process_hub_core::internals::HubInput;
-use process_hub_core::request::{OnFailure, StartError, StartOptions, StartOutcome, StopError, StopOptions};
+use process_hub_core::request::{OnFailure, StartError, StartOptions, StartOutcome, StopError, StopOptions, Target};
 
 use crate::world::{World, hub_id, id, node, spec};
 
@@ -207,4 +207,21 @@ fn locked_node_leaves_once_joiner_has_synced() {
     world.join("n1", 2, false);
     world.run_for(60_000);
     world.assert_converged(20);
+}
+
+/// The node may end at any moment, and its links with it.
+#[test]
+fn a_plain_cast_after_the_goodbye_is_answered_only_once_it_has_arrived() {
+    let mut world = World::new(&["n1", "n2"]);
+    world.start_ok("n1", 1);
+    world.input("n2", HubInput::Leave);
+    world.run_for(1_000);
+    assert!(world.hubs["n2"].has_left());
+
+    world.held_links.insert((node("n2"), node("n1")));
+    let cast = world.request("n2", Request::Cast { hub: hub_id(), to: Target::Child(id("c0")), payload: "x".into() });
+    assert!(!world.replies.contains_key(&cast));
+
+    world.release();
+    assert_eq!(world.replies.get(&cast), Some(&Reply::Cast(Ok(()))));
 }
