@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn scans_and_searches_find_what_a_tree_finds() {
+    fn scans_and_searches_agree_with_a_tree() {
         for len in 0..2 * MAX_SCANNED_LEN {
             let entries = (0..len).map(|value| (2 * value + 1, value));
             let mut map = SmallMap::from_iter(entries.clone());
