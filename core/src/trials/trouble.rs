@@ -297,6 +297,8 @@ impl Trouble {
             Retry::Paused { until } if now < *until => return,
             // The next try must see where the children go without this one.
             Retry::Open { key, .. } if !site.may_come_here(key) => return self.retry = Retry::Paused { until: now },
+            // A child that had not served before brings no state and no verdict.
+            Retry::Open { key, .. } if serves_here(site, key) => return self.retry = Retry::Paused { until: now },
             Retry::Open { review_at, .. } if now < *review_at => return,
             Retry::Open { key, review_at } if holds_try(site, successors, key) => {
                 *review_at = now + RETRY_TIMEOUT;
@@ -390,6 +392,10 @@ impl Trouble {
             .find(|key| has_waited || !placement.moves_to_stand_in(site, key))
             .cloned()
     }
+}
+
+pub(super) fn serves_here(site: &Site, key: &Key) -> bool {
+    site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running)
 }
 
 fn is_any_member_leaving(site: &Site) -> bool {

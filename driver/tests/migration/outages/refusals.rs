@@ -191,3 +191,21 @@ async fn a_waiting_state_is_tried_before_a_child_that_is_busy() {
         assert_eq!(cluster.leave("n1", seconds(4)).await, 2, "room{busy}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_try_ends_when_its_child_serves_without_a_move() {
+    let mut cluster = Cluster::new(cold(), &["n1"], 2).await;
+    cluster.hub("n1").operator().pause().await.unwrap();
+
+    // These rooms are still starting when n1 leaves, so their starts on n2 prove nothing.
+    cluster.inject(fault(Start, Mishap::Takes(seconds(2))).on("n1"));
+    let specs = (2..8).map(|number| ChildSpec::of::<Room>(format!("room{number}"), ()).unwrap());
+    let _starts = cluster.hub("n1").start_children(specs).submit().await.unwrap();
+    cluster.join("n2").await;
+    sleep(seconds(1)).await;
+
+    cluster.inject(fault(Start, Fails).of("room0"));
+    cluster.inject(fault(Callback::Prepare, Mishap::Takes(Duration::from_millis(100))).of("room1"));
+    cluster.leave("n1", seconds(4)).await;
+    assert_eq!(cluster.room("room1").call(0).await, Ok(7));
+}
