@@ -143,8 +143,13 @@ fn is_repeated_try(history: &History, number: usize) -> bool {
     let this = &history.instances[number];
     let now = this.lifetime.from;
     let Some(holder) = history.predecessor(this.child, now).map(|it| &history.instances[it]) else { return false };
-    let mut failures = history.failures(this.node, now).into_iter();
-    let Some((_, failed_at)) = failures.rfind(|(child, _)| *child == this.child) else { return false };
+    let is_own = |it: &&Callback| history.instances[it.instance].child == this.child;
+    let failure = history
+        .callbacks
+        .iter()
+        .filter(is_own)
+        .rfind(|it| history.is_failed_move(it, this.node, now));
+    let Some(failed_at) = failure.map(|it| it.span.to) else { return false };
 
     let span = Span { from: failed_at, to: now };
     let is_calm = history.nodes.iter().all(|it| it.is_unchanged(span.widened(NEWS)));

@@ -97,19 +97,20 @@ impl History {
 
     /// The children whose successors from other nodes have failed on `node` before `until`, each with the time.
     pub(super) fn failures(&self, node: usize, until: Time) -> Vec<(usize, Time)> {
-        let mut failures = Vec::new();
-        for callback in self.callbacks.iter().filter(|it| it.has_failed && it.span.to <= until) {
-            let instance = &self.instances[callback.instance];
-            if instance.node != node || instance.serves_since.is_some() {
-                continue;
-            }
+        let failed = self.callbacks.iter().filter(|it| self.is_failed_move(it, node, until));
+        failed.map(|it| (self.instances[it.instance].child, it.span.to)).collect()
+    }
 
-            let predecessor = self.predecessor(instance.child, callback.span.to);
-            if predecessor.is_some_and(|it| self.instances[it].node != node) {
-                failures.push((instance.child, callback.span.to));
-            }
+    /// Whether this callback of a successor from another node has failed on `node` before `until`.
+    pub(super) fn is_failed_move(&self, callback: &Callback, node: usize, until: Time) -> bool {
+        let instance = &self.instances[callback.instance];
+        let has_failed = callback.has_failed && callback.span.to <= until;
+        if !has_failed || instance.node != node || instance.serves_since.is_some() {
+            return false;
         }
-        failures
+
+        let predecessor = self.predecessor(instance.child, callback.span.to);
+        predecessor.is_some_and(|it| self.instances[it].node != node)
     }
 
     /// Whether the instance continues one that served. A child without handover that has only been starting since is
