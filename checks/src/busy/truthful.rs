@@ -150,11 +150,24 @@ pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, 
         Reason::Removed => is_removed,
         Reason::Unknown => is_removed || has_missed_end(history, watcher, watch),
         Reason::Finished => has_ended(&[End::Finished]),
-        Reason::Failed => has_ended(&[End::Failed, End::FailedToStart, End::FailedToResume]),
+        Reason::Failed => {
+            has_ended(&[End::Failed, End::FailedToStart, End::FailedToResume])
+                || has_failed_unseen(history, watch.child, span)
+        }
         Reason::Left => is_forced || has_ended(&[End::Left]),
         // A node that cannot learn the reason in time reports any end so.
         Reason::Lost => is_forced || is_removed || has_ended(&[End::Left, End::Finished, End::Failed]),
     }
+}
+
+/// Whether a start has failed on its arguments during `span`. Such a start runs no callback, so only its caller shows it.
+fn has_failed_unseen(history: &History, child: usize, span: Span) -> bool {
+    let is_rejected = |answer: &Answer| matches!(answer, Answer::Failed { text, .. } if text.contains("arguments"));
+    let mut requests = history
+        .requests
+        .iter()
+        .filter(|it| it.verb == Verb::Reach && it.targets == [child]);
+    requests.any(|it| is_rejected(&it.answer) && it.span.widened(NEWS).overlaps(span))
 }
 
 /// Whether a followed instance was gone before the watcher's process can have known it. That process began after a
