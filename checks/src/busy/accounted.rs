@@ -81,7 +81,7 @@ fn casts(history: &History, report: &mut Report) {
         }
 
         let loss = cast.handled_at.is_empty().then(|| history.describe(number));
-        let has_expired = loss.is_some() && history.pauses_long(cast.targets[0], CASTS_KEPT, cast.span);
+        let has_expired = loss.is_some() && may_have_expired(history, cast);
         let has_lasting_receiver =
             !history.may_be_removed(cast.targets[0], cast.queued()) && !is_for_itself(history, cast) && !has_expired;
         // Only its sender's node knows of a cast that has not crossed a broken link.
@@ -97,6 +97,14 @@ fn casts(history: &History, report: &mut Report) {
     // A metric ends with its node. So only a leave's own result can report these, and nothing else may lose them.
     let counted = history.leaves().map(|(_, leave)| admitted(leave, |it| it.casts)).sum();
     check_count(report, Subject::Casts, confirmed, counted, "confirmed casts to lasting children are lost");
+}
+
+/// Whether the cast's child has had no serving instance for as long as a node keeps casts.
+fn may_have_expired(history: &History, cast: &Request) -> bool {
+    let child = cast.targets[0];
+    let kept = Span { from: cast.span.to, to: cast.span.to.saturating_add(CASTS_KEPT) };
+    let serves = |it: &Instance| it.serves_since.is_some_and(|from| Span { from, ..it.lifetime }.overlaps(kept));
+    history.pauses_long(child, CASTS_KEPT, cast.span) || !history.instances_of(child).any(|(_, it)| serves(it))
 }
 
 /// No node can count a plain cast that a breaking link takes, and the deadline of a leave breaks the node's links.
