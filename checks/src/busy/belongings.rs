@@ -224,7 +224,8 @@ impl Replay<'_> {
                 let serves = publisher.serves_since.is_some()
                     && publisher.served_at.is_some_and(|at| at <= note.at)
                     && publisher.end.is_none_or(|(at, _)| note.at < at)
-                    && !has_serving_successor(history, note.instance, note.at);
+                    && !has_serving_successor(history, note.instance, note.at)
+                    && !fails_to_resume(history, note.instance, note.at);
                 let span = Span { from: subscription.since, to: history.rested_at.saturating_sub(DELIVERY) };
                 note.what == What::Publishes && publisher.child == *child && serves && span.contains(note.at)
             };
@@ -239,6 +240,15 @@ impl Replay<'_> {
                 });
         }
     }
+}
+
+/// The events after a snapshot go out only if the instance resumes.
+fn fails_to_resume(history: &History, instance: usize, at: Time) -> bool {
+    let mut own = history
+        .callbacks
+        .iter()
+        .filter(|it| it.instance == instance && it.occasion == Occasion::Serve);
+    own.any(|it| (it.has_failed || it.is_cut) && it.span.overlaps(Span { from: at, to: at }))
 }
 
 /// A hot swap without handover runs two instances at once, and a subscriber follows the newer one.
