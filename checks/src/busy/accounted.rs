@@ -99,12 +99,19 @@ fn casts(history: &History, report: &mut Report) {
     check_count(report, Subject::Casts, confirmed, counted, "confirmed casts to lasting children are lost");
 }
 
-/// Whether the cast's child has had no serving instance for as long as a node keeps casts.
+/// Whether the cast's child has since had no serving instance for as long as a node keeps casts.
 fn may_have_expired(history: &History, cast: &Request) -> bool {
     let child = cast.targets[0];
-    let kept = Span { from: cast.span.to, to: cast.span.to.saturating_add(CASTS_KEPT) };
-    let serves = |it: &Instance| it.serves_since.is_some_and(|from| Span { from, ..it.lifetime }.overlaps(kept));
-    history.pauses_long(child, CASTS_KEPT, cast.span) || !history.instances_of(child).any(|(_, it)| serves(it))
+    let ends = history
+        .instances_of(child)
+        .map(|(_, it)| it.lifetime.to)
+        .filter(|at| *at < history.rested_at);
+    let has_long_absence = ends.map(|at| history.absence(child, at, Time::ZERO)).any(|absence| {
+        let is_served = |it: &Instance| it.serves_since.is_some() && it.lifetime.contains(absence.from);
+        let is_long = absence.length() >= CASTS_KEPT + NEWS && absence.overlaps(cast.queued());
+        is_long && !history.instances_of(child).any(|(_, it)| is_served(it))
+    });
+    has_long_absence || history.pauses_long(child, CASTS_KEPT, cast.span)
 }
 
 /// No node can count a plain cast that a breaking link takes, and the deadline of a leave breaks the node's links.
