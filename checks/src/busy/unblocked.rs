@@ -215,6 +215,10 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
         return true;
     }
 
+    if request.targets.iter().any(|child| lacks_node(history, *child, at)) {
+        return true;
+    }
+
     // A short callback can lie between two examined times.
     let step = Span { from: at, to: at + STEP };
     let callbacks = || request.targets.iter().flat_map(|child| history.callbacks_of(*child));
@@ -234,6 +238,17 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
         chain.pop();
         is_needed
     })
+}
+
+/// Whether the child has no instance at `at`, and no open node can read its arguments.
+fn lacks_node(history: &History, child: usize, at: Time) -> bool {
+    let mut open = history
+        .nodes
+        .iter()
+        .filter(|it| it.is_open(Span { from: at, to: at }))
+        .peekable();
+    let is_unreadable = open.peek().is_some() && open.all(|it| it.rejects_arguments);
+    is_unreadable && !history.instances_of(child).any(|(_, it)| it.lifetime.contains(at))
 }
 
 /// Whether the children are to blame for a cycle of waits. A cast into a mailbox with room needs no callback, and a node
