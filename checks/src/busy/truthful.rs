@@ -31,7 +31,11 @@ fn failed_leaves(history: &History, report: &mut Report) {
             .filter(|it| it.node == node && it.lifetime.overlaps(leave.span));
         let has_lost_instance = here.any(|it| {
             let has_lost_state = history.children[it.child].hands_over && history.has_lost_state(it);
-            has_lost_state || !it.has_stopped || matches!(it.end, Some((_, End::Left)))
+            // Only a snapshot shows the node that a child has no state to give.
+            let has_handover = !history.children[it.child].grace.is_zero();
+            let may_have_had_state =
+                has_handover && it.serves_since.is_some() && matches!(it.end, Some((_, End::Failed)));
+            has_lost_state || may_have_had_state || !it.has_stopped || matches!(it.end, Some((_, End::Left)))
         });
         let leaves_state_behind = history.moved_states().any(|(number, moving)| {
             let instance = &history.instances[number];
