@@ -46,7 +46,12 @@ impl Hub {
     }
 
     pub(super) fn note_unreadable_spec(&mut self, step: &Step<'_>, id: &ChildId) {
-        let facts = Facts { now: step.now, site: &self.site, placement: &self.placement };
+        let facts = Facts {
+            now: step.now,
+            site: &self.site,
+            placement: &self.placement,
+            migrations: &self.migrations,
+        };
         self.trials.record_unreadable(facts, &Key::new(id));
     }
 
@@ -60,7 +65,7 @@ impl Hub {
 
     pub(super) fn review_trials(&mut self, step: &mut Step<'_>) {
         let site = &self.site;
-        let facts = Facts { now: step.now, site, placement: &self.placement };
+        let facts = Facts { now: step.now, site, placement: &self.placement, migrations: &self.migrations };
         let is_ready = || site.presence().readiness(site.config(), site, site.quorum()).is_ok();
 
         if let Some(refusals) = self.trials.review(facts, is_ready) {

@@ -337,6 +337,11 @@ impl Migrations {
         self.taker(sequence).is_some_and(|taker| taker.is_standby)
     }
 
+    /// Whether a state has begun to reach a local copy.
+    pub(crate) fn has_transfer(&self, sequence: u64) -> bool {
+        self.taker(sequence).is_some_and(|taker| taker.transfer.is_some())
+    }
+
     /// Forgets an instance that has ended. Its [`Source`], if it has one, stays.
     pub(crate) fn forget_instance(&mut self, sequence: u64) {
         self.end_taker(sequence);

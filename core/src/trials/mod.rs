@@ -21,6 +21,7 @@ use smol_str::SmolStr;
 use crate::NotReady;
 use crate::config::HubOptions;
 use crate::id::{ChildId, Kind};
+use crate::migration::Migrations;
 use crate::placement::Placement;
 use crate::protocol::{Act, Attributes, Refusal, RowState};
 use crate::registry::{Key, Row};
@@ -61,6 +62,7 @@ pub(crate) struct Facts<'a> {
     pub(crate) now: Time,
     pub(crate) site: &'a Site,
     pub(crate) placement: &'a Placement,
+    pub(crate) migrations: &'a Migrations,
 }
 
 /// A child that cannot move to a node.

@@ -252,7 +252,7 @@ impl Probation {
     }
 
     /// Ends the first stage once no kind awaits its proof.
-    fn await_first_moves(&mut self, Facts { now, site, placement }: Facts<'_>, evidence: &Evidence<'_>) {
+    fn await_first_moves(&mut self, Facts { now, site, placement, .. }: Facts<'_>, evidence: &Evidence<'_>) {
         let Stage::Trying { until, awaited } = &mut self.stage else { return };
         until.take_if(|until| *until <= now);
 
@@ -272,7 +272,7 @@ impl Probation {
 
     /// Follows the node's unbroken readiness. A node that is ready only because no other is has proved nothing, but
     /// its callers rely on it all the same.
-    pub(super) fn count_ready_time(&mut self, Facts { now, site, placement }: Facts<'_>) {
+    pub(super) fn count_ready_time(&mut self, Facts { now, site, placement, .. }: Facts<'_>) {
         let is_ready = self.obstacle(site, placement).is_none();
         match &mut self.stage {
             Stage::Trying { .. } if is_ready => self.stage = Stage::Young { ready_since: Some(now) },

@@ -300,7 +300,7 @@ impl Trouble {
             // A child that had not served before brings no state and no verdict.
             Retry::Open { key, .. } if serves_here(site, key) => return self.retry = Retry::Paused { until: now },
             Retry::Open { review_at, .. } if now < *review_at => return,
-            Retry::Open { key, review_at } if holds_try(site, successors, key) => {
+            Retry::Open { key, review_at } if holds_try(facts, successors, key) => {
                 *review_at = now + RETRY_TIMEOUT;
                 return;
             }
@@ -403,10 +403,13 @@ fn is_any_member_leaving(site: &Site) -> bool {
 }
 
 /// Whether a try that has had its time must stay open.
-fn holds_try(site: &Site, successors: &Successors, key: &Key) -> bool {
+fn holds_try(Facts { site, migrations, .. }: Facts<'_>, successors: &Successors, key: &Key) -> bool {
     match site.registry.own_row(key) {
         // A second try would probably hang too. But a leaver's children have no other chance.
-        Some(row) => successors.runs_callback(row.sequence) && !is_any_member_leaving(site),
+        Some(row) => {
+            let is_at_work = successors.runs_callback(row.sequence) || migrations.has_transfer(row.sequence);
+            is_at_work && !is_any_member_leaving(site)
+        }
         // The child would go back without its try.
         None => has_ceased_to_serve(site, key),
     }

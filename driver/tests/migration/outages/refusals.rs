@@ -209,3 +209,18 @@ async fn a_try_ends_when_its_child_serves_without_a_move() {
     cluster.leave("n1", seconds(4)).await;
     assert_eq!(cluster.room("room1").call(0).await, Ok(7));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_try_keeps_its_turn_while_it_accepts_its_state() {
+    let mut cluster = Cluster::new(hot(), &["n1"], 12).await;
+    cluster.inject(fault(Start, Fails).on("n2"));
+    cluster.join("n2").await;
+    sleep(Duration::from_millis(100)).await;
+
+    cluster.heal();
+    cluster.take_diary(Start, "n2");
+    cluster.inject(fault(Start, Mishap::Takes(seconds(3))).on("n2"));
+    cluster.inject(fault(Accept, Mishap::Takes(seconds(4))).on("n2"));
+    sleep(seconds(7)).await;
+    assert_eq!(cluster.take_diary(Start, "n2").len(), 1);
+}
