@@ -8,7 +8,7 @@ impl Hub {
     pub(super) fn advance_metadata(&mut self, step: &mut Step<'_>) {
         for _ in 0..self.site.config().full_scan_limit() {
             if self.is_metadata_confirmed() {
-                self.metadata.confirm(step, &self.site.registry);
+                self.metadata.confirm(step, &self.site);
             } else if !self.can_send_metadata() {
                 return;
             } else if let Some((key, dot, metadata)) = self.metadata.proceed(step, &self.site, &mut self.outbox) {

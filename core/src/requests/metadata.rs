@@ -10,7 +10,7 @@ use crate::driver::{Effect, Reply};
 use crate::id::{ChildId, RequestId};
 use crate::metadata::{MetadataChange, MetadataError};
 use crate::protocol::{Phase, VersionedMetadata};
-use crate::registry::{Dot, Key, Registry};
+use crate::registry::{Dot, Key};
 use crate::requests::RequestNumber;
 use crate::site::Site;
 use crate::step::Step;
@@ -39,6 +39,8 @@ enum Stage {
     Applied {
         dot: Dot,
         op: u64,
+        /// Whether the hub had another member at the first broadcast.
+        had_peers: bool,
     },
 }
 
@@ -177,7 +179,9 @@ impl MetadataChanges {
         let open = self.open.get_mut(&number)?;
         outbox.advance_op();
         outbox.add_metadata(&site.registry, &open.key.id, dot, metadata.clone().into());
-        open.stage = Stage::Applied { dot, op: outbox.op() };
+        let had_peers =
+            matches!(open.stage, Stage::Applied { had_peers: true, .. }) || site.view_peers().next().is_some();
+        open.stage = Stage::Applied { dot, op: outbox.op(), had_peers };
         self.sent.insert(outbox.op(), number);
         Some((open.key.clone(), dot, metadata))
     }
@@ -193,7 +197,7 @@ impl MetadataChanges {
     }
 
     /// Answers the change of the [awaited](Self::awaited_op) operation, or queues it again after its probe.
-    pub(crate) fn confirm(&mut self, step: &mut Step<'_>, registry: &Registry) {
+    pub(crate) fn confirm(&mut self, step: &mut Step<'_>, site: &Site) {
         let Some((_, number)) = self.sent.pop_first() else { return };
         if self
             .open
@@ -204,8 +208,11 @@ impl MetadataChanges {
             return;
         }
 
+        // A leaving node that has lost all members has the only copy of the change, and is about to end.
+        let is_cut_off = site.phase == Phase::Leaving && site.view_peers().next().is_none();
         self.answer(step, number, |open| match open.stage {
-            Stage::Applied { dot, .. } if registry.start(&open.key, dot).is_some() => Ok(()),
+            Stage::Applied { had_peers: true, .. } if is_cut_off => Err(MetadataError::Unconfirmed(open.key.id)),
+            Stage::Applied { dot, .. } if site.registry.start(&open.key, dot).is_some() => Ok(()),
             _ => Err(MetadataError::NotFound(open.key.id)),
         });
     }

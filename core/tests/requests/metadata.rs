@@ -384,6 +384,19 @@ fn a_leaving_node_changes_a_child_until_the_child_has_moved() {
 }
 
 #[test]
+fn a_leaving_node_that_loses_all_members_confirms_no_change() {
+    let mut world = World::new(&NODES);
+    start(&mut world);
+    let host = NODES.into_iter().find(|name| world.count(name) == 1).unwrap();
+    world.held_links.extend(NODES.map(|to| direction(host, to)));
+    world.input(host, HubInput::Leave);
+
+    let request = begin(&mut world, host, set("tag", "blue"));
+    world.partition(&[host], &Vec::from_iter(NODES.into_iter().filter(|name| *name != host)));
+    assert_eq!(answer(&mut world, request), Err(MetadataError::Unconfirmed(id("c"))));
+}
+
+#[test]
 fn a_child_that_started_with_300_keys_can_remove_one() {
     let keys = |from| (from..300).fold(Metadata::new(), |all, key: u32| all.with(&key.to_string(), ""));
     let mut world = World::new(&NODES);
