@@ -22,7 +22,7 @@ use crate::oracles::history::History;
 pub(crate) const MIN_DRAWN_TIMEOUT: u64 = 5 * SECOND;
 
 /// The first protocol under which mailboxes and belongings move.
-const WHOLE_MOVES_SINCE: u16 = 8;
+pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
 
 /// The premises of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
