@@ -9,7 +9,7 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use super::successors::Successors;
-use super::trouble::{FAILURES_OF_A_KIND, Trouble, has_ceased_to_serve, serves_here};
+use super::trouble::{FAILURES_OF_A_KIND, Trouble, has_ceased_to_serve};
 use super::{Facts, RefusedState};
 use crate::NotReady;
 use crate::id::Kind;
@@ -292,9 +292,10 @@ fn is_due_from_peer(site: &Site, key: &Key) -> bool {
 fn is_awaited(site: &Site, placement: &Placement, evidence: &Evidence<'_>, key: &Key) -> bool {
     // Replicas on other owners stay where they are.
     let has_predecessor = site.registry.peer_rows(key).any(|row| super::is_misplaced(site, key, row));
+    let serves_here = site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running);
 
     (has_predecessor || evidence.in_transit.contains(key))
-        && !serves_here(site, key)
+        && !serves_here
         && site.owns(key)
         && site.may_come_here(key)
         && !placement.is_unfit(site, &site.me.node, key)

@@ -298,7 +298,9 @@ impl Trouble {
             // The next try must see where the children go without this one.
             Retry::Open { key, .. } if !site.may_come_here(key) => return self.retry = Retry::Paused { until: now },
             // A child that had not served before brings no state and no verdict.
-            Retry::Open { key, .. } if serves_here(site, key) => return self.retry = Retry::Paused { until: now },
+            Retry::Open { key, .. } if serves_without_trial(site, successors, key) => {
+                return self.retry = Retry::Paused { until: now };
+            }
             Retry::Open { review_at, .. } if now < *review_at => return,
             Retry::Open { key, review_at } if holds_try(facts, successors, key) => {
                 *review_at = now + RETRY_TIMEOUT;
@@ -359,7 +361,9 @@ impl Trouble {
             .registry
             .range(&from, u64::MAX)
             .chain(site.registry.range(&beginning, u64::MAX));
-        let has_stopped = |(key, record): &(&Key, &Record)| has_ceased_to_serve(site, key) && may_try(key, record);
+        let has_stopped = |(key, record): &(&Key, &Record)| {
+            record.peer_rows(&site.registry).any(|row| row.state == RowState::Kept) && may_try(key, record)
+        };
         if let Some((key, _)) = around.take(most).find(has_stopped) {
             self.search_from = from.clone();
             return Search::Found(key.clone());
@@ -394,8 +398,9 @@ impl Trouble {
     }
 }
 
-pub(super) fn serves_here(site: &Site, key: &Key) -> bool {
-    site.registry.own_row(key).is_some_and(|row| row.state == RowState::Running)
+fn serves_without_trial(site: &Site, successors: &Successors, key: &Key) -> bool {
+    let row = site.registry.own_row(key);
+    row.is_some_and(|row| row.state == RowState::Running && successors.get(row.sequence).is_none())
 }
 
 fn is_any_member_leaving(site: &Site) -> bool {
