@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use driver::core::config::{HubConfig, Migration};
 use driver::core::steering::Rule;
-use driver::{Child, ChildError, ChildRef, ChildSpec, Context, Hub, NodeHandle, ServeCause, SpecExt, State};
+use driver::{Child, ChildError, ChildRef, ChildSpec, Context, Hub, NodeHandle, ServeCause, SpecExt, State, StopCause};
 use tokio::time::sleep;
 
 use crate::reporting::symptoms::checks;
@@ -38,6 +38,7 @@ enum Callback {
     Prepare,
     Accept,
     Begin,
+    Stop,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,6 +170,10 @@ impl<const IS_ROOM: bool> Child for Counter<IS_ROOM> {
         if let Err(error) = Self::run(Callback::Begin, ctx).await {
             ctx.fail(error);
         }
+    }
+
+    async fn stop(&mut self, _: StopCause, ctx: &mut Context<Self>) {
+        _ = Self::run(Callback::Stop, ctx).await;
     }
 
     async fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {

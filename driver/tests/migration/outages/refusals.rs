@@ -181,11 +181,12 @@ async fn a_waiting_state_is_tried_before_a_child_that_is_busy() {
         cluster.hub("n1").operator().pause().await.unwrap();
         cluster.join("n2").await.ready().await.unwrap();
 
-        // The first room closes n2 to the kind before the others have stopped.
+        // The first room closes n2 to the kind while the others stop, but for the busy one.
         cluster.inject(fault(Start, Fails).of("room0"));
+        cluster.inject(fault(Callback::Prepare, Mishap::Takes(seconds(60))).of(format!("room{busy}")));
         for number in 1..4 {
-            let span = if number == busy { seconds(60) } else { Duration::from_millis(100) };
-            cluster.inject(fault(Callback::Prepare, Mishap::Takes(span)).of(format!("room{number}")));
+            cluster
+                .inject(fault(Callback::Stop, Mishap::Takes(Duration::from_millis(100))).of(format!("room{number}")));
         }
 
         assert_eq!(cluster.leave("n1", seconds(4)).await, 2, "room{busy}");
