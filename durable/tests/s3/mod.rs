@@ -173,7 +173,7 @@ async fn the_url_and_the_environment_are_checked() {
         (bare, vec![("AWS_ENDPOINT_URL", endpoint)], "Ok(StoreId"),
         (&url, vec![("AWS_ENDPOINT_URL_S3", other_endpoint), ("AWS_PROFILE", "unused")], "Ok(StoreId"),
         (&url.replace("http://", ""), vec![], "write its endpoint as"),
-        (&url.replace("http://", "https://"), vec![], "Misconfigured"),
+        (&url.replace("http://", "https://"), vec![], "the store cannot be used"),
         (&url, vec![("AWS_SESSION_TOKEN", "pasted\n")], "a line break"),
         // If the profile were ignored, the client would ask for the machine's role: send that to the proxy.
         (
