@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::history::*;
 use super::successors::BOOT;
+use super::unblocked::lacks_node;
 use super::{Promise, Report, Subject, Topic};
 
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
@@ -165,13 +166,15 @@ pub(super) fn has_happened(history: &History, watcher: &Instance, watch: Watch, 
 }
 
 /// Whether a start has failed on its arguments during `span`. Such a start runs no callback, so only its caller shows it.
+/// The hub's own restart has no caller, and must fail if no open node can read the arguments.
 fn has_failed_unseen(history: &History, child: usize, span: Span) -> bool {
     let is_rejected = |answer: &Answer| matches!(answer, Answer::Failed { text, .. } if text.contains("arguments"));
     let mut requests = history
         .requests
         .iter()
         .filter(|it| it.verb == Verb::Reach && it.targets == [child]);
-    requests.any(|it| is_rejected(&it.answer) && it.span.widened(NEWS).overlaps(span))
+    let has_rejected_caller = requests.any(|it| is_rejected(&it.answer) && it.span.widened(NEWS).overlaps(span));
+    has_rejected_caller || lacks_node(history, child, span.to)
 }
 
 /// Whether a followed instance was gone before the watcher's process can have known it. That process began after a

@@ -241,7 +241,7 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
 }
 
 /// Whether the child has no instance at `at`, and no open node can read its arguments.
-fn lacks_node(history: &History, child: usize, at: Time) -> bool {
+pub(super) fn lacks_node(history: &History, child: usize, at: Time) -> bool {
     let mut open = history
         .nodes
         .iter()
