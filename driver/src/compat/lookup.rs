@@ -8,7 +8,6 @@ use crate::shared::Hub;
 use crate::view::{ChildList, ChildLookup};
 
 /// Which children a listing includes.
-#[doc(hidden)]
 #[deprecated(note = "use `hub.children()`, with `.local()` for this node")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ListScope {
