@@ -41,9 +41,12 @@ impl World {
         self.begin_next_message(host, sequence);
     }
 
+    /// An effect can cause this report, so the node gets the report after its current step.
     fn report_trial(&mut self, host: HostId, sequence: u64, trial: Trial) {
-        if self.interface_of(host) == Interface::ReportsTrials {
-            self.send_child_event(host, sequence, ChildEvent::StateTried { trial });
+        if self.interface_of(host) == Interface::ReportsTrials
+            && let Some(arrival) = self.undelayed_report(host, sequence, ChildEvent::StateTried { trial })
+        {
+            self.defer_arrival(host, arrival);
         }
     }
 
@@ -144,13 +147,21 @@ impl World {
 
     /// Delivers a child event to its node, sometimes only after the node has made other decisions.
     pub(super) fn send_child_event(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
+        if let Some(arrival) = self.undelayed_report(host, sequence, event) {
+            self.arrive(host, arrival);
+        }
+    }
+
+    /// Lets an instance report an event. Returns `None` if a fault delays the report, or if the host is down.
+    fn undelayed_report(&mut self, host: HostId, sequence: u64, event: ChildEvent) -> Option<Arrival> {
         let rate = if self.healed { 0 } else { self.child_faults.event_delayed };
         let fault = self.dice.roll_for(QuirkKind::ToldLate, rate, Occasion::ChildEvent, host, "");
-        if self.is_up(host)
-            && let Some(event) = self.hosts[host].children.report(context!(self), sequence, event, fault)
-        {
-            self.arrive(host, Arrival::Child { hub: self.hub_id().clone(), sequence, event });
+        if !self.is_up(host) {
+            return None;
         }
+
+        let event = self.hosts[host].children.report(context!(self), sequence, event, fault)?;
+        Some(Arrival::Child { hub: self.hub_id().clone(), sequence, event })
     }
 
     pub(super) fn deliver_delayed_event(&mut self, host: HostId) {
