@@ -184,7 +184,7 @@ const MAIL_DEFECTS: [(MailDefect, &str, Scenario, &str); 5] = {
     [
         (PourIntoLink, "a mailbox is poured into the link", large_casts, "MAILBOX"),
         (PourIntoMailbox, "a backlog is poured into the mailbox", casts_during_a_leave, "MAILBOX"),
-        (SkipFlush, "a successor does not wait for its predecessor's casts", awaited_casts, "ORDERED"),
+        (SkipFlush, "a successor does not wait for its predecessor's casts", cast_after_a_pause, "ORDERED"),
         (DropSilently, "a full mailbox drops casts without a count", too_many_casts, "COUNTED"),
         (LoseBelongings, "a state arrives without its belongings", awaited_casts, "WHOLE"),
     ]

@@ -36,6 +36,7 @@ pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
         has_traces: point.has(Feature::Traces),
         has_parts: point.has(Feature::Parts),
         burst: burst * point.get(Feature::Bursts),
+        omits_last_call: false,
         handling,
         defect: None,
     }

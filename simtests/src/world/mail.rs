@@ -37,6 +37,8 @@ pub struct MailSetup {
     pub has_parts: bool,
     /// The most casts in a drawn burst; 0 for no bursts.
     pub burst: u64,
+    /// Whether a sender that waits omits the call at the end of its burst, and so may leave casts in the mailbox.
+    pub omits_last_call: bool,
     /// The least time that a child takes for a message of a burst, in microseconds.
     pub handling: u64,
     /// A deliberate defect, of which the checks are not told.
@@ -230,7 +232,7 @@ impl World {
             burst.count -= 1;
 
             let mut options = SendOptions::call(Duration::from_secs(5));
-            options.is_call = burst.waits && burst.count == 0;
+            options.is_call = burst.waits && burst.count == 0 && !self.mail.setup.omits_last_call;
             options.waits_for_room = burst.waits;
 
             let id = self.next_request_id();

@@ -50,6 +50,21 @@ pub(crate) fn awaited_casts(migration: &str) -> Script {
     script
 }
 
+/// A sender casts again while its earlier casts follow the child. After so long a pause, the sender's node no longer
+/// flushes the child's former node, so only the successor can keep the order.
+pub(crate) fn cast_after_a_pause(migration: &str) -> Script {
+    let mut script = cluster(migration, 1_024);
+    script.setup(|setup| {
+        setup.mail.handling = SECOND / 10;
+        setup.mail.omits_last_call = true;
+    });
+
+    script.burst("n3", "c0", 120, 64 << 10, true);
+    script.at(17 * SECOND).migrate("n1", "c0", "n2", 5 * SECOND);
+    script.at(17_014_000).burst("n3", "c0", 1, 0, true);
+    script
+}
+
 /// The node leaves with a full mailbox, and further casts arrive while the child finishes its current message.
 pub(crate) fn casts_during_a_leave(migration: &str) -> Script {
     let mut script = cluster(migration, 2);

@@ -4,7 +4,7 @@ use process_hub_simtests::decisions::Script;
 use process_hub_simtests::{Options, Profile, run};
 
 use super::full_mailboxes::{
-    SECOND, awaited_casts, casts_during_a_leave, cluster, finish, large_casts, too_many_casts,
+    SECOND, awaited_casts, cast_after_a_pause, casts_during_a_leave, cluster, finish, large_casts, too_many_casts,
 };
 
 const HANDOVERS: [&str; 2] = ["cold:handover", "hot:handover"];
@@ -28,6 +28,13 @@ fn a_mailbox_may_exceed_the_queue_of_a_link() {
 fn awaited_casts_keep_their_order_without_a_loss() {
     for migration in HANDOVERS {
         assert_passes(&mut awaited_casts(migration), "ORDERED", 100, 0);
+    }
+}
+
+#[test]
+fn a_cast_after_a_pause_stays_behind_the_moving_mailbox() {
+    for migration in HANDOVERS {
+        assert_passes(&mut cast_after_a_pause(migration), "ORDERED", 121, 0);
     }
 }
 
