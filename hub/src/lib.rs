@@ -9,10 +9,6 @@
 #[doc(hidden)]
 pub mod __private;
 
-// The glob would show this type, although the driver hides its re-export.
-#[doc(hidden)]
-#[allow(deprecated, reason = "existing programs import it")]
-pub use driver::ListScope;
 pub use driver::*;
 pub use process_hub_macros::child;
 #[cfg(feature = "durable")]

@@ -8,6 +8,9 @@ use crate::shared::Hub;
 use crate::view::{ChildList, ChildLookup};
 
 /// Which children a listing includes.
+// The glob in `process-hub` ignores a hidden re-export, so the type itself is hidden from other crates. This crate's own
+// rustdoc must see the type, or the semver check would miss its auto traits.
+#[cfg_attr(not(doc), doc(hidden))]
 #[deprecated(note = "use `hub.children()`, with `.local()` for this node")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ListScope {
