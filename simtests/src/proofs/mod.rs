@@ -170,6 +170,13 @@ impl<'a> Event<'a> {
     }
 }
 
+fn relay_of<'a>(seen: &'a Seen<'a>) -> Option<&'a Member> {
+    match seen {
+        Seen::Input { input: Input::Message { from, message: Packet(Message::Relayed { .. }) }, .. } => Some(from),
+        _ => None,
+    }
+}
+
 /// The number of cases that each check has judged, and the violations that are not yet passed on.
 #[derive(Debug, Default)]
 struct Findings {
@@ -180,6 +187,8 @@ struct Findings {
 /// The node at which an event happens, and the facts that all checks share. The record already reflects the event.
 struct CheckContext<'a> {
     node: &'a Node,
+    /// The relay of a received message, if it has one.
+    relay: Option<&'a Member>,
     record: &'a Record,
     truth: &'a Truth,
     findings: &'a RefCell<Findings>,
@@ -273,6 +282,7 @@ impl Proofs {
 
         let at = &CheckContext {
             node: &self.record.nodes[id],
+            relay: relay_of(seen),
             record: &self.record,
             truth,
             findings: &self.findings,

@@ -60,7 +60,10 @@ impl Checks {
                     digest(if terms.wished.is_empty() { &terms.shared } else { &terms.wished }),
                 ));
                 own.may_adopt = true;
-                own.offered = hello.known.is_none().then(|| (from.clone(), rank(terms)));
+
+                // A node drops the messages of a relay that the node holds to be down.
+                let is_read = at.relay.is_none_or(|relay| node.view.contains(relay));
+                own.offered = (is_read && hello.known.is_none()).then(|| (from.clone(), rank(terms)));
             }
             Event::Input(Input::Request { request: Request::Steer { act, .. }, .. }) => {
                 own.may_adopt = true;

@@ -347,6 +347,22 @@ fn settings_yield_by_generation_then_reach_then_votes() {
 }
 
 #[test]
+fn relayed_settings_count_only_if_the_relay_is_a_member() {
+    let ranked = |generation| hello(WireTerms { generation: Some(generation), ..WireTerms::default() });
+    for (view, fires) in [(&[0, 1, 2][..], true), (&[0, 1], false)] {
+        let mut trace = Trace::new();
+        trace.view(0, view);
+        trace.send(0, 1, ranked(1));
+
+        let message = Packet(Message::Relayed { origin: member(1), hub: hub_id(), body: ranked(2) });
+        trace.see(&Seen::Input { host: 0, input: &Input::Message { from: member(2), message } });
+        trace.end_step(0);
+        trace.send(0, 1, ranked(1));
+        assert_eq!(trace.has_fired("GENERATION"), fires);
+    }
+}
+
+#[test]
 fn minority_imposes_no_settings() {
     let mut trace = Trace::new();
     for view in [&[0][..], &[0, 1, 2], &[0]] {
