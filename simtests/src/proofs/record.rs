@@ -65,6 +65,8 @@ pub(super) struct Node {
     pub(super) config: Option<HubConfig>,
     /// Whether this step has changed the shared settings.
     pub(super) has_switched: bool,
+    /// Whether this step has changed the partition strategy.
+    pub(super) has_switched_strategy: bool,
     /// The rules so far, the present one last. `None` stands for a strategy without leases.
     pub(super) rules: Vec<Option<LeaseRule>>,
     pub(super) view: Vec<Member>,
@@ -162,6 +164,7 @@ impl Node {
         self.min_size = self.size;
         self.quorum_state = self.sending;
         self.has_switched = false;
+        self.has_switched_strategy = false;
     }
 
     fn configure(&mut self, config: &HubConfig) {
@@ -169,6 +172,7 @@ impl Node {
             .config
             .as_ref()
             .is_some_and(|last| last.shared_fields() != config.shared_fields());
+        self.has_switched_strategy = self.config.as_ref().is_some_and(|last| last.partition != config.partition);
 
         let rule = config.partition.is_leased().then(|| LeaseRule {
             partition: config.partition.clone(),

@@ -28,7 +28,7 @@ struct NodeState {
     /// The highest rank that the node has sent, or has received from a member.
     highest_rank: Option<Rank>,
     offered: Option<(Member, Option<Rank>)>,
-    /// The ready members of the node's views so far.
+    /// The ready members of the node's views under its present partition strategy.
     met_members: BTreeSet<Member>,
 }
 
@@ -101,16 +101,24 @@ impl Checks {
                 }
 
                 let is_author = !std::mem::take(&mut own.may_adopt) && node.has_switched;
-                let Some(next) = node.config.as_ref().filter(|_| is_author).map(|it| it.shared_fields()) else {
+                if !node.has_switched {
                     return;
-                };
+                }
+
                 let lost = own
                     .met_members
                     .iter()
                     .filter(is_ready)
                     .filter(|member| !node.view.contains(member))
                     .count();
+                // A new strategy counts the cluster anew, like a reset of its size.
+                if node.has_switched_strategy {
+                    own.met_members.retain(|member| node.view.contains(member));
+                }
 
+                let Some(next) = node.config.as_ref().filter(|_| is_author).map(|it| it.shared_fields()) else {
+                    return;
+                };
                 at.check("WISH", lost < node.view.len() || self.has_forgotten_or_reset, || {
                     format!("the node changes the settings in {:?}, without {lost} nodes", node.view)
                 });

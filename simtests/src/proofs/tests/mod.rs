@@ -375,6 +375,24 @@ fn minority_imposes_no_settings() {
 }
 
 #[test]
+fn new_partition_strategy_forgets_the_lost_members() {
+    for (adopts_strategy, fires) in [(false, true), (true, false)] {
+        let mut trace = Trace::new();
+        for view in [&[0][..], &[0, 1, 2], &[0]] {
+            trace.view(0, view);
+        }
+
+        trace.receive(0, 1, hello(WireTerms::default()));
+        trace.configure(0, !adopts_strategy);
+        trace.end_step(0);
+
+        trace.configure(0, adopts_strategy);
+        trace.end_step(0);
+        assert_eq!(trace.has_fired("WISH"), fires);
+    }
+}
+
+#[test]
 fn restarted_node_asks_first_in_a_confirming_round() {
     for (ballot, fires) in [(1, false), (0, true)] {
         let mut trace = Trace::new();
