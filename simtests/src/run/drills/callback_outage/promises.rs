@@ -26,6 +26,8 @@ const NO_TRACE: &str = "the end of an outage";
 
 /// How long a node's readiness may lag behind the facts, since the nodes must hear of each other.
 const READINESS_LAG: u64 = 4 * SECOND;
+/// How long a callback runs before a node can tell that the callback hangs.
+const SLOW_CALLBACK: u64 = 5 * SECOND;
 /// How long a leave may take to find a taker that works, beside the time for the moves themselves.
 const TIME_TO_FIND_TAKER: u64 = 8 * SECOND;
 /// How long an outage may leave traces, beside the time for the moves themselves.
@@ -72,6 +74,13 @@ struct Probes {
     proven: BTreeSet<Kind>,
     /// Since when the process has been ready against the evidence.
     falsely_ready_since: Option<u64>,
+}
+
+/// A reason why a node must not be ready.
+struct Evidence {
+    text: String,
+    /// How long the node may take to notice.
+    lag: u64,
 }
 
 impl Promises {
@@ -400,11 +409,12 @@ impl Run {
         }
 
         let evidence = is_ready.then(|| self.evidence_against(promises, host, &probes)).flatten();
+        let lag = evidence.as_ref().map_or(0, |evidence| evidence.lag);
         probes.falsely_ready_since = evidence.is_some().then(|| probes.falsely_ready_since.unwrap_or(now));
         let problem = if probes.is_established && is_doubted {
             Some(format!("it has been ready for a minute, and is now {:?}", hub.readiness()))
-        } else if probes.falsely_ready_since.is_some_and(|since| since + READINESS_LAG < now) {
-            evidence
+        } else if probes.falsely_ready_since.is_some_and(|since| since + lag < now) {
+            evidence.map(|evidence| evidence.text)
         } else {
             None
         };
@@ -420,7 +430,7 @@ impl Run {
     }
 
     /// The reason why a new node must not be ready, if there is one.
-    fn evidence_against(&self, promises: &Promises, host: HostId, probes: &Probes) -> Option<String> {
+    fn evidence_against(&self, promises: &Promises, host: HostId, probes: &Probes) -> Option<Evidence> {
         // An unknown kind is no evidence.
         let outage = self.world.ongoing_outage().filter(|outage| outage.cause != Cause::LacksKinds)?;
         let is_older = |(other, its): (&HostId, &Probes)| its.first_at < probes.first_at && self.is_ready(*other);
@@ -441,9 +451,11 @@ impl Run {
             }
         }
 
-        let (_, ids) = failed
-            .iter()
-            .find(|(kind, ids)| ids.len() > 1 || !probes.proven.contains(**kind))?;
-        Some(format!("it is ready, although {ids:?} cannot move to it"))
+        let unproven = failed.iter().find(|(kind, _)| !probes.proven.contains(**kind));
+        let (_, ids) = unproven.or_else(|| failed.iter().find(|(_, ids)| ids.len() > 1))?;
+
+        // Without a proof the node has no reason to be ready. With one, it must first see that the callbacks hang.
+        let lag = READINESS_LAG + if unproven.is_none() && outage.hangs() { SLOW_CALLBACK } else { 0 };
+        Some(Evidence { text: format!("it is ready, although {ids:?} cannot move to it"), lag })
     }
 }
