@@ -97,7 +97,7 @@ impl Hub {
         let Some(key) = self.site.supervisor.key_of(sequence) else { return };
         self.migrations.close_mailbox(sequence, attempt);
         self.take_mailbox_back(step, sequence, queued, false);
-        if !self.migrations.awaits_snapshot(sequence, attempt) {
+        if !self.migrations.takes_snapshot(sequence, attempt) {
             reached!(SnapshotTooLate);
             return;
         }

@@ -277,7 +277,8 @@ pub enum Effect {
     #[doc(hidden)]
     Abandon { hub: HubId },
     /// Let a standby or a frozen instance prepare to serve, for example by claiming a row of a database. The instance
-    /// handles neither messages nor timers until [`Effect::Serve`], which follows a success. Cancels a pending snapshot.
+    /// handles neither messages nor timers until [`Effect::Serve`], which follows a success. Cancels a pending snapshot;
+    /// the core keeps one that arrives anyway, in case the instance fails.
     ///
     /// Answered by [`ChildEvent::ServingBegun`](crate::driver::ChildEvent::ServingBegun), or by the instance's exit,
     /// without a deadline. Emitted only under

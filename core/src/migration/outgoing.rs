@@ -188,9 +188,9 @@ impl Migrations {
         Err(Some(HandoverAction::BackOff))
     }
 
-    pub(crate) fn awaits_snapshot(&self, sequence: u64, attempt: u32) -> bool {
+    pub(crate) fn takes_snapshot(&self, sequence: u64, attempt: u32) -> bool {
         self.source(sequence)
-            .is_some_and(|source| source.awaits_snapshot() && source.attempt == attempt)
+            .is_some_and(|source| source.takes_snapshot() && source.attempt == attempt)
     }
 
     /// Handles the driver's report that a snapshot takes a while. The snapshot's time begins once the copy is not busy.
@@ -222,7 +222,7 @@ impl Migrations {
 
     /// Keeps a copy's belongings for the snapshot that follows.
     pub(crate) fn belongings_reported(&mut self, sequence: u64, attempt: u32, belongings: Box<Belongings>) {
-        if self.awaits_snapshot(sequence, attempt)
+        if self.takes_snapshot(sequence, attempt)
             && let Some(source) = self.source_mut(sequence)
         {
             source.belongings = Some(belongings);
@@ -256,6 +256,8 @@ impl Migrations {
         }
 
         match state {
+            Ok(state) if self.is_resuming(sequence) => self.store_snapshot(site, sequence, state),
+            Err(_) if self.is_resuming(sequence) => {}
             Ok(state) => self.has_state(step, site, key, sequence, state),
             Err(reason) => {
                 if let Some(node) = site.successor(key) {

@@ -122,6 +122,11 @@ impl Source {
         matches!(self.stage, Stage::Freezing | Stage::Saving)
     }
 
+    /// Whether a snapshot is still of use. One that comes after its timeout saves the state if the copy fails to resume.
+    pub(super) fn takes_snapshot(&self) -> bool {
+        self.awaits_snapshot() || self.stage == Stage::Resuming && self.state.is_none()
+    }
+
     /// Whether the move waits for the copy's earlier work.
     pub(super) fn is_busy(&self) -> bool {
         self.stage == Stage::Freezing && self.pending == Some(PendingSnapshot::Busy)

@@ -16,8 +16,8 @@ fn failed() -> ChildEvent {
     ChildEvent::ServingBegun { result: Err("no connection".into()) }
 }
 
-/// A hot move whose successor has been asked to begin serving.
-fn beginning(partition: &str) -> Moving {
+/// A hot move whose old copy has been asked for its snapshot.
+fn freezing(partition: &str) -> Moving {
     let config: HubConfig = config(&[("migration", "hot:handover"), ("partition", partition)]);
     let mut moving = Moving::with(&["n1", "n2", "n3"], config, spec("c"));
     for hub in moving.world.hubs.values_mut() {
@@ -28,9 +28,16 @@ fn beginning(partition: &str) -> Moving {
 
     moving.request_move();
     moving.new_copy(ChildEvent::Started);
+    assert_eq!(moving.take_effects(), ["new: start standby", "old: take"]);
+    moving
+}
+
+/// A hot move whose successor has been asked to begin serving.
+fn beginning(partition: &str) -> Moving {
+    let mut moving = freezing(partition);
     moving.state(1, b"state", Vec::new());
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
-    assert_eq!(moving.take_effects(), ["new: start standby", "old: take", "new: give 5", "new: begin"]);
+    assert_eq!(moving.take_effects(), ["new: give 5", "new: begin"]);
     moving
 }
 
@@ -70,6 +77,22 @@ fn a_resumed_copy_gets_its_messages_only_after_its_callback() {
 
     moving.old(BEGUN);
     assert_eq!(moving.take_effects(), ["old: serve", "old: deliver hello"]);
+}
+
+#[test]
+fn a_late_snapshot_outlives_a_copy_that_fails_to_resume() {
+    for (attempt, is_kept) in [(1, true), (2, false)] {
+        let mut moving = freezing("divergence");
+        moving.wait(5_000);
+        assert_eq!(moving.take_effects(), ["old: begin"]);
+
+        moving.state(attempt, b"state", Vec::new());
+        assert_eq!(moving.take_effects(), [""; 0], "the move stays aborted");
+
+        moving.old(ChildEvent::Exited { reason: ExitReason::Error("a panic".into()) });
+        moving.wait(2_000);
+        assert_eq!(moving.take_effects().contains(&"new: give 5".to_owned()), is_kept);
+    }
 }
 
 #[test]

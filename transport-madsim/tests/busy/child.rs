@@ -17,10 +17,6 @@ use super::plan::{Deed, Dice, Plan};
 use super::record::{OnDrop, Record};
 use super::requests::Sender;
 
-/// The default `state_query_timeout`, less a timer's resolution, because the node's clock starts just before the callback.
-/// A snapshot that takes this long fails, even if `prepare_handover` still returns.
-const SNAPSHOT_TIMEOUT: Duration = Duration::from_millis(4_999);
-
 /// Hands its state over.
 pub(super) type Keeper = Busy<0>;
 /// Has no handover.
@@ -89,7 +85,7 @@ pub(super) struct Busy<const KIND: u8> {
     publishers: BTreeSet<usize>,
     publishes_steadily: bool,
     has_served: bool,
-    /// Whether the instance has given a snapshot in time, and has not resumed since.
+    /// Whether the instance has given a snapshot, and has not resumed since.
     has_packed: bool,
     _lifetime: OnDrop,
 }
@@ -313,7 +309,6 @@ where
     }
 
     async fn pack(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        let deadline = self.sender.record.now() + SNAPSHOT_TIMEOUT;
         self.turn(Occasion::Prepare, None, None, ctx).await?;
         let state = self.sender.record.lock().history.instances[self.instance].state;
         let Some(Version { instance, messages }) = state.filter(|_| self.sender.plan.children[self.child].gives_state)
@@ -322,7 +317,7 @@ where
         };
 
         let note = self.note(What::Packs);
-        self.has_packed = self.sender.record.now() < deadline;
+        self.has_packed = true;
         State::of(&Snapshot { instance, messages, note, publishers: self.publishers.clone() }).map(Some)
     }
 
