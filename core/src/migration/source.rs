@@ -59,7 +59,7 @@ pub(crate) struct Source {
     pub(super) has_successor_started: bool,
     /// Since when no copy has the state, or the copy has failed to resume.
     pub(super) waits_since: Option<Time>,
-    /// Set once a callback holds the state up.
+    /// Set once a callback, or the lack of an owner, holds the state up.
     pub(super) wait: Option<Wait>,
     /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
     pub(super) has_lost_conflict: bool,

@@ -107,7 +107,7 @@ impl Migrations {
         Some(retry_at)
     }
 
-    /// Lets a state wait if `hold_up` names a refusal or a slow callback that keeps the state from its next node.
+    /// Lets a state wait if `hold_up` names a refusal, a slow callback or an absence that keeps the state from its next node.
     pub(crate) fn note_hold_up(&mut self, sequence: u64, hold_up: impl FnOnce() -> Option<SmolStr>) {
         let Some(source) = self.source(sequence) else { return };
         let has_no_timeout = source.stage == Stage::Kept || source.is_committed();

@@ -80,15 +80,21 @@ impl Placement {
         wanted.stand_ins.first().map(|node| (*node).clone())
     }
 
-    /// The trouble that keeps a child's state from its next instance: all takers refuse the child, or its taker has
-    /// trouble with the whole kind.
+    /// The trouble that keeps a child's state from its next instance: the child has no owner, all takers refuse the
+    /// child, or its taker has trouble with the whole kind.
     pub(crate) fn hold_up(&self, site: &Site, key: &Key) -> Option<SmolStr> {
+        let record = site.registry.record(key)?;
+        let subject = record.placement_subject(key)?;
+
+        // A frozen copy resumes instead.
+        let is_kept = record.own_row().is_some_and(|row| row.state == RowState::Kept);
+        if is_kept && site.view.is_complete() && site.view.owner(&subject).is_none() {
+            return Some(SmolStr::new_static("no node that may run the child is available"));
+        }
         if !self.refusals.has_failures() {
             return None;
         }
 
-        let record = site.registry.record(key)?;
-        let subject = record.placement_subject(key)?;
         let claims = site.claims(record);
         let wanted = self.target_inputs(site, &subject, &claims);
 

@@ -1,6 +1,7 @@
 //! A callback that fails in a move costs no state.
 
-use driver::core::config::Partition;
+use driver::core::config::{Distribution, Partition};
+use driver::core::id::NodeId;
 use driver::core::spec::Restart;
 use driver::leaving::leave_without_signals;
 
@@ -117,6 +118,34 @@ async fn waiting_states_leave_their_places_to_another_kind() {
             assert_eq!(cluster.lost::<false>(20).await, 0, "{swap:?} {mishap:?}");
         }
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_state_whose_mapped_node_is_gone_leaves_its_place_to_another_child() {
+    let distribution = Distribution::Guided;
+    let config = HubConfig { migration: cold(), distribution, concurrent_moves: 1, ..config() };
+    let mut cluster = Cluster::with(config, &["n1", "n2", "n3"], 0).await;
+    let [n1, n2, n3] = ["n1", "n2", "n3"].map(|name| name.parse::<NodeId>().unwrap());
+    for room in ["room0", "room1"] {
+        let start = cluster.any_hub().start_children([ChildSpec::of::<Room>(room, ()).unwrap()]);
+        start.child_mapping([(id(room), [n1.clone()])]).await.unwrap();
+        cluster.room(room).call(7).await.unwrap();
+    }
+
+    let hub = cluster.hub("n1").clone();
+    let operator = hub.operator();
+    cluster.inject(fault(Start, Hangs).on("n2"));
+    operator.migrate(&id("room0"), &n2, seconds(1)).await.unwrap_err();
+    cluster.crash("n2").await;
+    sleep(seconds(10)).await;
+
+    operator.migrate(&id("room1"), &n3, seconds(5)).await.unwrap();
+    assert!(cluster.has_finding("n1", "state_waits"));
+
+    cluster.heal();
+    cluster.join("n2").await;
+    sleep(seconds(5)).await;
+    assert_eq!(cluster.lost::<true>(2).await, 0);
 }
 
 #[tokio::test(start_paused = true)]
