@@ -77,12 +77,6 @@ impl AllRefusals {
         self.of(site, node).is_some_and(|refusals| refusals.lacks(kind))
     }
 
-    /// Whether `node` has announced its kinds, and this one among them.
-    pub(super) fn has_kind(&self, site: &Site, node: &NodeId, kind: &Kind) -> bool {
-        self.of(site, node)
-            .is_some_and(|refusals| refusals.known.is_some() && !refusals.lacks(kind))
-    }
-
     /// Whether the driver has named this kind as one of its own.
     pub(super) fn has_own_kind(&self, kind: &Kind) -> bool {
         self.own_kinds

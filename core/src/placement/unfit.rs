@@ -36,7 +36,7 @@ use crate::step::{Step, truncate_error};
 use crate::sync::StreamedState;
 use crate::sync::outbox::Outbox;
 use crate::view::Owners;
-use crate::wire::version::FAILING_SINCE;
+use crate::wire::version::{FAILING_SINCE, REFUSALS_SINCE};
 
 /// Why a member cannot run a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -359,8 +359,10 @@ impl Placement {
             return self.refusal_of(site, node, key).is_some();
         }
 
+        // A node that does not announce its kinds may lack this one. A stand-in does no harm in that case either.
         let kind = site.registry.winner(key).map(|start| &start.spec.kind);
-        site.view.wanted_copy_count() == 1 && kind.is_some_and(|kind| self.refusals.has_kind(site, node, kind))
+        let may_have_kind = kind.is_some_and(|kind| !self.refusals.lacks(site, node, kind));
+        may_have_kind && site.view.wanted_copy_count() == 1 && site.protocol() >= REFUSALS_SINCE
     }
 
     /// False in a healthy hub.

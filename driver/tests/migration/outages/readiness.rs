@@ -1,6 +1,7 @@
 //! A new node is ready by proof.
 
-use driver::NotReady;
+use driver::core::hook::HookKind;
+use driver::{HookHandler, NotReady};
 use tokio::time::{Instant, timeout};
 
 use super::Callback::{Accept, Begin, Start};
@@ -225,17 +226,24 @@ async fn a_new_node_awaits_its_proof_beside_nodes_that_all_have_refusals() {
 
 #[tokio::test(start_paused = true)]
 async fn unreadable_arguments_leave_no_pin() {
-    let mut cluster = Cluster::new(cold(), &["n1", "n3"], 30).await;
-    let n2 = node(&cluster.network, "n2", &["n1"]).await;
-    let kinds = n2.hub(cluster.config.clone()).child::<OtherRoom>().child::<Lobby>();
-    let _bad = kinds.start().await.unwrap();
-    sleep(seconds(5)).await;
+    // A node with an alter handler does not announce its kinds.
+    for alters in [false, true] {
+        let mut cluster = Cluster::new(cold(), &["n1", "n3"], 30).await;
+        let n2 = node(&cluster.network, "n2", &["n1"]).await;
+        let kinds = n2.hub(cluster.config.clone()).child::<OtherRoom>().child::<Lobby>();
+        let bad = kinds.start().await.unwrap();
+        if alters {
+            let handler = HookHandler::alter("keeps", |_, spec| async { spec });
+            bad.hooks().register(HookKind::ChildDataAlter, [handler]).await.unwrap();
+        }
+        sleep(seconds(5)).await;
 
-    // Some rooms of n3 belong to n2 from now on, and go to n1 instead.
-    assert_eq!(cluster.leave("n3", seconds(15)).await, 0);
-    n2.leave(seconds(5)).await.unwrap();
+        // Some rooms of n3 belong to n2 from now on, and go to n1 instead.
+        assert_eq!(cluster.leave("n3", seconds(15)).await, 0);
+        n2.leave(seconds(5)).await.unwrap();
 
-    cluster.join("n2").await;
-    cluster.assert_no_trace().await;
-    assert_eq!(cluster.lost_rooms().await, 0);
+        cluster.join("n2").await;
+        cluster.assert_no_trace().await;
+        assert_eq!(cluster.lost_rooms().await, 0);
+    }
 }
