@@ -180,6 +180,7 @@ impl Trials {
             return;
         }
 
+        let was_slow = self.successors.is_slow(sequence);
         let moved = self.successors.remove(sequence).filter(|it| it.origin == Origin::OtherNode);
         for (kind, trouble) in &mut self.troubles {
             // A new child shows nothing about the states of its kind.
@@ -188,7 +189,7 @@ impl Trials {
             }
         }
 
-        let is_first_proof = moved.is_some_and(|successor| self.probation.record_proof(successor.kind));
+        let is_first_proof = moved.is_some_and(|successor| self.probation.record_proof(successor.kind, was_slow));
         self.is_review_due |= is_first_proof || !self.troubles.is_empty();
     }
 
@@ -269,8 +270,9 @@ impl Trials {
         for (kind, trouble) in &mut self.troubles {
             trouble.review(facts, &self.successors, kind, has_new_view);
         }
-        self.troubles
-            .retain(|kind, trouble| trouble.failure_count() > 0 || self.successors.has_slow(kind));
+        self.troubles.retain(|kind, trouble| {
+            trouble.failure_count() > 0 || self.successors.slow_children(kind).next().is_some()
+        });
 
         let is_judged = |kind: &Kind| !accepts_loss(&facts.site.attributes, kind) && !self.stored_kinds.contains(kind);
         let evidence = probation::Evidence {

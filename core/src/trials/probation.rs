@@ -31,6 +31,8 @@ pub(super) struct Probation {
     stage: Stage,
     /// The kinds of which a moved child has served here.
     proven: BTreeSet<Kind>,
+    /// The kinds of which a slow successor has served here. Any other kind's slow successors may hang.
+    proven_slow: BTreeSet<Kind>,
     /// Some of the children that are due here, and whose arguments this node cannot read. They never begin to move.
     unreadable: BTreeMap<Kind, BTreeMap<Key, SmolStr>>,
     has_unreadable_specs: bool,
@@ -132,8 +134,15 @@ impl Probation {
     }
 
     /// Returns whether this is the kind's first proof.
-    pub(super) fn record_proof(&mut self, kind: Kind) -> bool {
-        !self.is_over() && self.proven.insert(kind)
+    pub(super) fn record_proof(&mut self, kind: Kind, was_slow: bool) -> bool {
+        if self.is_over() {
+            return false;
+        }
+
+        if was_slow {
+            self.proven_slow.insert(kind.clone());
+        }
+        self.proven.insert(kind)
     }
 
     /// Returns whether the child counts against this node.
@@ -237,7 +246,9 @@ impl Probation {
         let is_enough = |kind: &Kind, failures: usize| failures >= FAILURES_OF_A_KIND || !self.proven.contains(kind);
 
         let troubles = evidence.troubles.iter().filter(|(kind, _)| (evidence.is_judged)(kind));
-        let mut troubles = troubles.filter(|(kind, trouble)| is_enough(kind, trouble.failure_count()));
+        let mut troubles = troubles.filter(|(kind, trouble)| {
+            is_enough(kind, trouble.failure_count() + self.hanging_count(evidence.successors, kind, trouble))
+        });
         if let Some((kind, trouble)) = troubles.next() {
             // Trouble without a failure is a slow successor, which may yet serve.
             let why = trouble.example(kind).map_or(NotReady::TryingStates, |example| example.verdict);
@@ -249,6 +260,14 @@ impl Probation {
             .iter()
             .find(|(kind, children)| is_enough(kind, children.len()))?;
         Some((kind.clone(), NotReady::CannotStart))
+    }
+
+    /// The number of children that seem to hang, and have not failed before.
+    fn hanging_count(&self, successors: &Successors, kind: &Kind, trouble: &Trouble) -> usize {
+        if self.proven_slow.contains(kind) {
+            return 0;
+        }
+        successors.slow_children(kind).filter(|key| !trouble.has_failed(key)).count()
     }
 
     /// Ends the first stage once no kind awaits its proof.

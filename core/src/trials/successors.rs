@@ -119,9 +119,15 @@ impl Successors {
         Some(successor)
     }
 
-    pub(super) fn has_slow(&self, kind: &Kind) -> bool {
-        let mut slow = self.slow.iter().filter_map(|sequence| self.all.get(sequence));
-        slow.any(|successor| successor.kind == *kind && successor.origin == Origin::OtherNode)
+    pub(super) fn is_slow(&self, sequence: u64) -> bool {
+        self.slow.contains(&sequence)
+    }
+
+    /// The children of a kind that are slow to come from another node.
+    pub(super) fn slow_children(&self, kind: &Kind) -> impl Iterator<Item = &Key> {
+        let slow = self.slow.iter().filter_map(|sequence| self.all.get(sequence));
+        slow.filter(move |successor| successor.kind == *kind && successor.origin == Origin::OtherNode)
+            .map(|successor| &successor.key)
     }
 
     pub(super) fn slow_example(&self) -> Option<(&ChildId, usize)> {

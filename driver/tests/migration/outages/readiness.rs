@@ -149,6 +149,42 @@ async fn two_failed_children_keep_a_node_unready_although_others_serve() {
     }
 }
 
+/// A new node to which rooms move, of which the first few have this mishap in `begin_serving`.
+async fn join_with(mishaps: &[Mishap]) -> (Cluster, Hub) {
+    let mut cluster = Cluster::new(hot(), &["n1"], 20).await;
+    cluster.inject(fault(Start, Takes(seconds(1))));
+    let new = cluster.join("n2").await;
+    until("the starts begin", || cluster.world.diary.lock().unwrap().len() > mishaps.len()).await;
+
+    for (room, mishap) in cluster.take_diary(Start, "n2").into_iter().zip(mishaps) {
+        cluster.inject(fault(Begin, *mishap).on("n2").of(room));
+    }
+    (cluster, new)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_that_hangs_counts_like_one_that_has_failed() {
+    for (mishaps, is_ready) in [(&[Hangs][..], true), (&[Hangs, Hangs], false), (&[Hangs, Fails], false)] {
+        let (cluster, new) = join_with(mishaps).await;
+        sleep(seconds(70)).await;
+        assert!(cluster.running_on("n2") > 0);
+        assert_eq!(new.readiness().is_ok(), is_ready, "{mishaps:?}");
+
+        cluster.heal();
+        cluster.assert_no_trace().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_children_count_only_until_a_slow_one_serves() {
+    let (_cluster, new) = join_with(&[Takes(seconds(10)), Takes(seconds(30)), Takes(seconds(30))]).await;
+    sleep(seconds(8)).await;
+    assert_eq!(new.readiness(), Err(NotReady::TryingStates));
+
+    sleep(seconds(7)).await;
+    assert_eq!(new.readiness(), Ok(()));
+}
+
 #[tokio::test(start_paused = true)]
 async fn failures_count_only_in_the_first_minute_of_readiness() {
     for (age, stays_ready) in [(50, false), (70, true)] {
