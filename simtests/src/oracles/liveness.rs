@@ -173,6 +173,9 @@ const BASE_BYTES: usize = 65_536;
 /// The bytes of `Debug` output allowed per tombstone, for at most `MAX_TOMBSTONES` tombstones.
 const BYTES_PER_TOMBSTONE: usize = 512;
 const MAX_TOMBSTONES: usize = 4_096;
+/// The same for the ends of instances, which a node keeps for watches that move.
+const BYTES_PER_END: usize = 128;
+const MAX_ENDS: usize = 8_192;
 
 impl Oracle for BoundedMemory {
     fn id(&self) -> &'static str {
@@ -191,7 +194,8 @@ impl Oracle for BoundedMemory {
             + BYTES_PER_HOST * truth.hosts.len()
             + BYTES_PER_INCARNATION * incarnations as usize
             + BYTES_PER_CHILD * census.rows.len()
-            + BYTES_PER_TOMBSTONE * truth.ledger.starts.len().min(MAX_TOMBSTONES);
+            + BYTES_PER_TOMBSTONE * truth.ledger.starts.len().min(MAX_TOMBSTONES)
+            + BYTES_PER_END * truth.instances.len().min(MAX_ENDS);
         verdict.count_check();
 
         if size > bound {
