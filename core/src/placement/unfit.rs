@@ -10,7 +10,7 @@
 //! |---|---|---|---|
 //! | unreadable arguments | until it restarts | never | *stands in* without a pin; a new replica is pinned |
 //! | failures in a row, or a precondition | until a later pin names it | as a last resort, oldest report first | is pinned |
-//! | unknown kind | until it restarts | never | stays; a new copy is pinned |
+//! | unknown kind, on a member that announces its kinds | until it restarts | never | stays; a new copy is pinned |
 //! | failed moves | until a child that tries again serves | only if the child has no copy and no other place | stands in |
 //!
 //! So a child that fails everywhere visits its nodes in turn, and no report needs a timer or a withdrawal. And failed
@@ -36,7 +36,7 @@ use crate::step::{Step, truncate_error};
 use crate::sync::StreamedState;
 use crate::sync::outbox::Outbox;
 use crate::view::Owners;
-use crate::wire::version::{FAILING_SINCE, REFUSALS_SINCE};
+use crate::wire::version::FAILING_SINCE;
 
 /// Why a member cannot run a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -362,7 +362,7 @@ impl Placement {
         // A node that does not announce its kinds may lack this one. A stand-in does no harm in that case either.
         let kind = site.registry.winner(key).map(|start| &start.spec.kind);
         let may_have_kind = kind.is_some_and(|kind| !self.refusals.lacks(site, node, kind));
-        may_have_kind && site.view.wanted_copy_count() == 1 && site.protocol() >= REFUSALS_SINCE
+        may_have_kind && site.view.wanted_copy_count() == 1
     }
 
     /// False in a healthy hub.
