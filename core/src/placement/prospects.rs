@@ -87,7 +87,7 @@ impl Placement {
         let subject = record.placement_subject(key)?;
 
         // A frozen copy resumes instead.
-        let is_kept = record.own_row().is_some_and(|row| row.state == RowState::Kept);
+        let is_kept = record.rows().iter().any(|row| row.state == RowState::Kept);
         if is_kept && site.view.is_complete() && site.view.owner(&subject).is_none() {
             return Some(SmolStr::new_static("no node that may run the child is available"));
         }

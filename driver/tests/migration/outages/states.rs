@@ -142,6 +142,9 @@ async fn a_state_whose_mapped_node_is_gone_leaves_its_place_to_another_child() {
     operator.migrate(&id("room1"), &n3, seconds(5)).await.unwrap();
     assert!(cluster.has_finding("n1", "state_waits"));
 
+    let from_afar = cluster.hub("n3").child_ref::<Room>("room0").unwrap();
+    assert!(from_afar.call(0).await.unwrap_err().is_not_serving());
+
     cluster.heal();
     cluster.join("n2").await;
     sleep(seconds(5)).await;
