@@ -114,7 +114,7 @@ impl Hub {
     fn child_started(&mut self, step: &mut Step<'_>, sequence: u64) {
         self.site.supervisor.note_instance_up(sequence);
         self.migrations.free_start_slot(sequence);
-        self.trials.successors_mut().callback_ends(sequence);
+        self.trials.callback_succeeded(sequence);
 
         let Some(local) = self.site.supervisor.get(sequence) else { return };
         let key = local.key.clone();

@@ -97,7 +97,7 @@ impl Hub {
         match result {
             Ok(()) => {
                 self.migrations.standby_has_begun(sequence);
-                self.trials.successors_mut().callback_ends(sequence);
+                self.trials.callback_succeeded(sequence);
                 // A lock ends its instances in slices, and may not have reached this one.
                 if !self.site.quorum().is_locked() {
                     self.complete_move(step, key, sequence);

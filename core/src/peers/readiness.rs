@@ -42,7 +42,8 @@ pub enum NotReady {
     /// The hub is locked, and this node does not count towards the quorum: its driver has restored the children, but
     /// has sent no [`Input::Disk`](crate::driver::Input::Disk). The node needs a serving quorum, or all other nodes.
     NoDisk,
-    /// The node has joined, and waits until the first child of each kind that moves to it serves.
+    /// The node has joined, and waits until the first child of each kind that moves to it serves. Or the node is
+    /// new, and the callbacks of two such children seem to hang.
     TryingStates,
     /// Children that move to this new node cannot take their states, or cannot begin to serve. Either its release is
     /// bad, or something that the children need is away.

@@ -174,13 +174,20 @@ impl Trials {
         self.successors.get(sequence).map(|successor| successor.origin)
     }
 
+    /// Handles a `start` or `begin_serving` that has succeeded.
+    pub(crate) fn callback_succeeded(&mut self, sequence: u64) {
+        if let Some(kind) = self.successors.slow_kind(sequence) {
+            self.is_review_due |= self.probation.record_slow_success(kind);
+        }
+        self.successors.callback_ends(sequence);
+    }
+
     /// Handles a local instance that serves, and passes its trial if it has one.
     pub(crate) fn instance_serves(&mut self, now: Time, key: &Key, sequence: u64) {
         if self.successors.get(sequence).is_some_and(|successor| successor.awaits_report) {
             return;
         }
 
-        let was_slow = self.successors.is_slow(sequence);
         let moved = self.successors.remove(sequence).filter(|it| it.origin == Origin::OtherNode);
         for (kind, trouble) in &mut self.troubles {
             // A new child shows nothing about the states of its kind.
@@ -189,7 +196,7 @@ impl Trials {
             }
         }
 
-        let is_first_proof = moved.is_some_and(|successor| self.probation.record_proof(successor.kind, was_slow));
+        let is_first_proof = moved.is_some_and(|successor| self.probation.record_proof(successor.kind));
         self.is_review_due |= is_first_proof || !self.troubles.is_empty();
     }
 

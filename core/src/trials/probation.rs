@@ -31,7 +31,7 @@ pub(super) struct Probation {
     stage: Stage,
     /// The kinds of which a moved child has served here.
     proven: BTreeSet<Kind>,
-    /// The kinds of which a slow successor has served here. Any other kind's slow successors may hang.
+    /// The kinds of which a slow callback has succeeded here. Any other kind's slow callbacks may hang.
     proven_slow: BTreeSet<Kind>,
     /// Some of the children that are due here, and whose arguments this node cannot read. They never begin to move.
     unreadable: BTreeMap<Kind, BTreeMap<Key, SmolStr>>,
@@ -134,15 +134,13 @@ impl Probation {
     }
 
     /// Returns whether this is the kind's first proof.
-    pub(super) fn record_proof(&mut self, kind: Kind, was_slow: bool) -> bool {
-        if self.is_over() {
-            return false;
-        }
+    pub(super) fn record_proof(&mut self, kind: Kind) -> bool {
+        !self.is_over() && self.proven.insert(kind)
+    }
 
-        if was_slow {
-            self.proven_slow.insert(kind.clone());
-        }
-        self.proven.insert(kind)
+    /// Returns whether this is the kind's first slow success.
+    pub(super) fn record_slow_success(&mut self, kind: &Kind) -> bool {
+        !self.is_over() && self.proven_slow.insert(kind.clone())
     }
 
     /// Returns whether the child counts against this node.

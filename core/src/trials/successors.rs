@@ -94,7 +94,7 @@ impl Successors {
     }
 
     /// A successor that was slow remains so until it serves, since its next callback may hang as well.
-    pub(crate) fn callback_ends(&mut self, sequence: u64) {
+    pub(super) fn callback_ends(&mut self, sequence: u64) {
         let Some(successor) = self.all.get_mut(&sequence) else { return };
         if let Pace::Working { slow_at } = core::mem::replace(&mut successor.pace, Pace::Waiting) {
             self.slow_at.remove(&(slow_at, sequence));
@@ -119,8 +119,9 @@ impl Successors {
         Some(successor)
     }
 
-    pub(super) fn is_slow(&self, sequence: u64) -> bool {
-        self.slow.contains(&sequence)
+    /// The successor's kind, if the successor is slow.
+    pub(super) fn slow_kind(&self, sequence: u64) -> Option<&Kind> {
+        self.all.get(self.slow.get(&sequence)?).map(|successor| &successor.kind)
     }
 
     /// The children of a kind that are slow to come from another node.

@@ -176,7 +176,7 @@ async fn a_child_that_hangs_counts_like_one_that_has_failed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_children_count_only_until_a_slow_one_serves() {
+async fn slow_children_count_only_until_a_slow_callback_succeeds() {
     let (_cluster, new) = join_with(&[Takes(seconds(10)), Takes(seconds(30)), Takes(seconds(30))]).await;
     sleep(seconds(8)).await;
     assert_eq!(new.readiness(), Err(NotReady::TryingStates));
