@@ -278,7 +278,7 @@ pub enum Effect {
     Abandon { hub: HubId },
     /// Let a standby or a frozen instance prepare to serve, for example by claiming a row of a database. The instance
     /// handles neither messages nor timers until [`Effect::Serve`], which follows a success. Cancels a pending snapshot;
-    /// the core keeps one that arrives anyway, in case the instance fails.
+    /// the core keeps one that arrives ahead of the answer, in case the instance fails.
     ///
     /// Answered by [`ChildEvent::ServingBegun`](crate::driver::ChildEvent::ServingBegun), or by the instance's exit,
     /// without a deadline. Emitted only under

@@ -182,6 +182,7 @@ impl Migrations {
         let source = self.source_mut(sequence)?;
         source.attempt = attempt;
         source.pending = None;
+        source.belongings = None;
         source.stage = Stage::Freezing;
         source.frozen_since = step.now;
         source.stage_deadline = Some(step.now + deadline);

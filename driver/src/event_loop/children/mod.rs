@@ -93,8 +93,10 @@ struct Instance {
     /// Whether the instance was asked to begin serving at the end of a move.
     has_begun: bool,
     token_counter: u64,
-    /// The number of the handover attempt for which the instance is frozen. Cleared when the instance serves again.
+    /// The number of the handover attempt for which the instance is frozen. Cleared when the instance begins to serve again.
     frozen_attempt: Option<u32>,
+    /// The attempt from which the instance resumes, until the instance serves.
+    aborted_attempt: Option<u32>,
     /// Whether the core has had no report on the snapshot of that attempt.
     is_snapshot_unreported: bool,
     /// Whether the instance was asked to stop for a move or a leave, so that its child was meant to go on.
@@ -195,6 +197,12 @@ impl Instance {
         }
 
         queued
+    }
+
+    /// Whether the core has use for the answer to this attempt. The state of an aborted move still saves the child if
+    /// `begin_serving` fails.
+    fn needs_snapshot(&self, attempt: u32, has_state: bool) -> bool {
+        self.frozen_attempt == Some(attempt) || has_state && self.aborted_attempt == Some(attempt)
     }
 }
 
@@ -309,6 +317,7 @@ impl Children {
             has_begun: false,
             token_counter: token.counter,
             frozen_attempt: None,
+            aborted_attempt: None,
             is_snapshot_unreported: false,
             is_moving: false,
             stop_deadlines: None,
@@ -405,7 +414,7 @@ impl Children {
     pub(crate) fn begin_serving(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
             instance.has_begun = true;
-            instance.frozen_attempt = None;
+            instance.aborted_attempt = instance.frozen_attempt.take();
             instance.token_counter = token.counter;
             instance.mailbox.begin(token);
         }
@@ -415,6 +424,7 @@ impl Children {
     pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64) {
         if let Some(instance) = self.instance(hub, sequence) {
             instance.is_standby = false;
+            instance.aborted_attempt = None;
             instance.mailbox.serve();
         }
     }
@@ -562,9 +572,10 @@ impl Children {
                     return None;
                 }
             }
-            // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
-            // messages itself.
-            ChildEvent::State { attempt, .. } if instance.frozen_attempt != Some(*attempt) => return None,
+            // The instance resumes, and handles its queued messages itself.
+            ChildEvent::State { attempt, state, .. } if !instance.needs_snapshot(*attempt, state.is_ok()) => {
+                return None;
+            }
             // Here the messages of a moving child leave its mailbox: `handover::prepare` has left `queued` empty. These
             // are all the unhandled messages, because `freeze` has closed the direct route, and the core delivers no
             // more after this event. The core takes them back in `Hub::receive_snapshot`.

@@ -48,6 +48,8 @@ enum Mishap {
     /// The callback waits until the fault ends.
     Hangs,
     Takes(Duration),
+    /// The callback blocks its thread, so that no timeout can end the callback.
+    Blocks(Duration),
     FailsAfter(Duration),
     Stops,
     CallsLobby,
@@ -133,6 +135,7 @@ impl<const IS_ROOM: bool> Counter<IS_ROOM> {
                     }
                 }
                 Mishap::Takes(span) => sleep(span).await,
+                Mishap::Blocks(span) => tokio::task::block_in_place(|| std::thread::sleep(span)),
                 Mishap::FailsAfter(span) => {
                     sleep(span).await;
                     return Err(ChildError::new("the database is away"));

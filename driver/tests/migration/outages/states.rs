@@ -6,7 +6,7 @@ use driver::core::spec::Restart;
 use driver::leaving::leave_without_signals;
 
 use super::Callback::{Accept, Begin, Prepare, Start};
-use super::Mishap::{Fails, FailsAfter, Hangs, Panics, Takes};
+use super::Mishap::{Blocks, Fails, FailsAfter, Hangs, Panics, Takes};
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -283,6 +283,19 @@ async fn a_child_that_can_neither_give_its_state_nor_resume_keeps_it() {
         cluster.assert_no_trace().await;
         assert_eq!(cluster.lost_rooms().await, 0, "{swap:?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_snapshot_that_comes_after_its_timeout_outlives_a_panic() {
+    let mut config = config();
+    config.set("migration", "hot:handover:state_query_timeout=1s").unwrap();
+    let mut cluster = Cluster::with(config, &["n1"], 1).await;
+    cluster.inject(fault(Prepare, Blocks(Duration::from_millis(1_500))));
+    cluster.inject(fault(Begin, Panics).on("n1"));
+
+    cluster.join("n2").await;
+    until("the room moves to its owner", || cluster.running_on("n2") == 1).await;
+    assert_eq!(cluster.lost_rooms().await, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,7 +22,7 @@ impl Children {
         cx.count_if(hangs, "serving_hangs");
 
         it.frozen = true;
-        it.snapshot_attempt = None;
+        it.cancelled_attempt = it.snapshot_attempt.take();
         it.is_in_callback = true;
         it.schedule(cx, takes, ChildStep::ServingBegun);
     }
@@ -62,6 +62,7 @@ impl Children {
     pub(in crate::world) fn end_callback(&mut self, cx: &mut Context<'_>, sequence: u64) {
         let Some(it) = self.instances.get_mut(&sequence).filter(|it| it.is_in_callback) else { return };
         it.is_in_callback = false;
+        it.cancelled_attempt = None;
 
         if it.stage == Stage::Stopping {
             it.schedule(cx, 20, ChildStep::Stopped);

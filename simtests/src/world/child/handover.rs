@@ -91,16 +91,19 @@ impl Instance {
 
         let stale = cx.dice.occurs(&roll, QuirkKind::StateStale, cx.child_faults.state_stale);
         let source = (self.process.0, self.process.1, self.sequence);
-        if self.snapshot_attempt != Some(attempt) {
+        if self.cancelled_attempt == Some(attempt) {
+            // The node keeps a snapshot that overtakes `begin_serving`, so this one must be true.
+            if !stale || self.is_handling {
+                return None;
+            }
+            cx.count("state_stale");
+        } else if self.snapshot_attempt != Some(attempt) {
             cx.count_if(stale, "state_stale");
             let state = Ok(SimState { value: 0, source }.encode(&[], 0));
             return stale.then(|| Outcome::Event(ChildEvent::State { attempt, state, queued: Vec::new() }));
-        }
-
-        if self.is_in_callback {
+        } else if self.is_in_callback {
             return None;
-        }
-        if self.is_handling {
+        } else if self.is_handling {
             self.schedule(cx, 100, ChildStep::SnapshotReady { attempt });
             return None;
         }

@@ -110,6 +110,8 @@ struct Instance {
     frozen: bool,
     /// The attempt number of a pending snapshot request.
     snapshot_attempt: Option<u32>,
+    /// The request that a running `begin_serving` has cancelled.
+    cancelled_attempt: Option<u32>,
     /// A received state that is not yet adopted, and whether to merge it.
     incoming_state: Option<(Bytes, bool)>,
 }
@@ -209,6 +211,7 @@ impl Children {
             standby,
             frozen: false,
             snapshot_attempt: None,
+            cancelled_attempt: None,
             incoming_state: None,
         };
 
