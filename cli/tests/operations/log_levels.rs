@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
-use crate::on_call::findings;
+use crate::doctor::findings;
 use crate::support::cluster::{add, meet, settled, start_counters};
 use crate::support::process::Node;
 use crate::support::{until, when};

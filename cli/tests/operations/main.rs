@@ -13,6 +13,7 @@ mod support;
 mod alerts;
 mod api_limits;
 mod balancers;
+mod doctor;
 #[cfg(feature = "linearizability-tests")]
 mod durable_load;
 #[cfg(target_os = "linux")]

@@ -1,35 +1,24 @@
 //! Logs, metrics and `process-hub doctor` name the true cause of a fault.
 
-use std::collections::BTreeMap;
 use std::thread::sleep;
 use std::time::Duration;
 
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
-use serde_json::{Value, json};
+use serde_json::json;
 
+use crate::doctor::findings;
 use crate::support::certificates::Certificates;
 use crate::support::cluster::{agreed, cluster_with, meet, sees, start_counters};
 use crate::support::http::text;
 use crate::support::links::{Doors, Links};
-use crate::support::process::{Node, assert_prints, run};
+use crate::support::process::{Node, assert_prints};
 use crate::support::{until, when};
 
 /// A loopback address that no other test uses, so that nodes can share a port number and keep it while they are down.
 pub(crate) fn own_host(cluster: usize, node: usize) -> String {
     format!("127.{}.{cluster}.{node}", 50 + std::process::id() % 200)
-}
-
-/// The exit status of `process-hub doctor`, and its findings by check.
-pub(crate) fn findings(args: &[&str]) -> (i32, BTreeMap<String, Value>) {
-    let output = run(&[&["doctor", "--json"], args].concat());
-    let report: Value = serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{output:?}"));
-    let found = report["findings"].as_array().unwrap().iter();
-    (
-        output.status.code().unwrap(),
-        found.map(|it| (it["check"].as_str().unwrap().to_owned(), it.clone())).collect(),
-    )
 }
 
 fn metric(node: &Node, name: &str) -> f64 {

@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::items;
-use crate::on_call::{findings, own_host};
+use crate::doctor::findings;
+use crate::on_call::own_host;
 use crate::support::process::Node;
 use crate::support::{http, when};
 
