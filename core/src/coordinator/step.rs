@@ -189,6 +189,7 @@ impl Hub {
 
         // Last, because a get-or-start waits for the answer to its start.
         self.advance_get_or_starts(step);
+        self.get_or_starts.reject_without_taker(step, &self.site);
     }
 
     /// Emits the starts that the step has queued, and the hooks of starts and moves.

@@ -239,6 +239,20 @@ impl GetOrStarts {
         true
     }
 
+    /// Fails the get-or-starts that await the decision on a start which no node will run. Their callers may be children
+    /// that the leave waits for.
+    pub(crate) fn reject_without_taker(&mut self, step: &mut Step<'_>, site: &Site) {
+        if self.open.is_empty() || !site.leaves_without_taker() {
+            return;
+        }
+
+        let undecided = self.open.iter().filter(|(_, getter)| getter.due.is_none());
+        let ended = undecided.filter(|(_, getter)| site.has_ended_for_good(&Key::new(&getter.spec.id)));
+        for number in ended.map(|(number, _)| *number).collect::<Vec<_>>() {
+            self.try_answer(step, site, number);
+        }
+    }
+
     /// Answers all open get-or-starts, because the hub is closing.
     pub(crate) fn abandon(&mut self, step: &mut Step<'_>) {
         while let Some(&number) = self.open.keys().next() {

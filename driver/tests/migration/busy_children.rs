@@ -515,6 +515,27 @@ async fn get_or_start_in_stop_fails_at_once_on_the_last_node() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn get_or_start_that_is_under_way_fails_at_once_when_all_nodes_leave() {
+    let nodes = cluster_of::<Busy>(&Network::default(), 2, config()).await;
+    let gets = Vec::from_iter((0..6).map(|number| {
+        let hub = nodes[0].1.clone();
+        tokio::spawn(async move { hub.get_or_start::<Busy>(format!("c{number}"), Some(Act::Work(2 * S))).await })
+    }));
+    sleep(100 * MS).await;
+
+    for (node, _) in nodes.clone() {
+        tokio::spawn(async move { node.leave(15 * S).await });
+    }
+    sleep(S).await;
+
+    for get in gets {
+        assert!(get.is_finished());
+        let error = get.await.unwrap().unwrap_err();
+        assert!(error.to_string().contains("no other takes children"), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_to_the_own_name_in_stop_does_not_wait_for_the_successor() {
     let pair = Pair::new(Migration::cold_swap(), 1).await;
     pair.cast(0, Act::InStop(Act::Call("c0".into()).into())).await;
