@@ -188,10 +188,14 @@ impl Trials {
             return;
         }
 
-        let moved = self.successors.remove(sequence).filter(|it| it.origin == Origin::OtherNode);
+        let successor = self.successors.remove(sequence);
+        let has_passed_trial = successor.is_some();
+        let moved = successor.filter(|it| it.origin == Origin::OtherNode);
         for (kind, trouble) in &mut self.troubles {
-            // A new child shows nothing about the states of its kind.
-            if trouble.has_failed(key) || moved.as_ref().is_some_and(|it| it.kind == *kind) {
+            // An instance that starts from its arguments shows nothing about the states of its kind.
+            if !has_passed_trial {
+                trouble.forget_failure(now, key);
+            } else if trouble.has_failed(key) || moved.as_ref().is_some_and(|it| it.kind == *kind) {
                 trouble.record_success(now, key);
             }
         }

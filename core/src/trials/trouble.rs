@@ -5,6 +5,7 @@
 //! | a child fails for the first time, or is slow | the whole kind |
 //! | another child serves | only the failed children |
 //! | a failed child serves | nothing, since the cause is over |
+//! | a failed child starts without a predecessor | the same as before, except for that child |
 //!
 //! Meanwhile one child at a time tries again. The first is an untried child, which tells a bad state from a bad node.
 //! After that the failed children take turns, so that the others stay untouched.
@@ -246,6 +247,13 @@ impl Trouble {
             self.gate = Gate::Open;
         } else if matches!(self.gate, Gate::NewlyClosed | Gate::Closed) {
             self.gate = Gate::Open;
+            self.retry_by(now);
+        }
+    }
+
+    /// Forgets a failed child that runs here without a trial. The cause may be over, so another child tries at once.
+    pub(super) fn forget_failure(&mut self, now: Time, key: &Key) {
+        if self.failures.remove(key).is_some() {
             self.retry_by(now);
         }
     }

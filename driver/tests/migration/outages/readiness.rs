@@ -4,7 +4,7 @@ use driver::core::hook::HookKind;
 use driver::{HookHandler, NotReady};
 use tokio::time::{Instant, timeout};
 
-use super::Callback::{Accept, Begin, Start};
+use super::Callback::{Accept, Begin, Prepare, Start};
 use super::Mishap::{Fails, Hangs, Panics, Takes};
 use super::*;
 
@@ -147,6 +147,21 @@ async fn two_failed_children_keep_a_node_unready_although_others_serve() {
         assert!(cluster.running_on("n2") > 0);
         assert_eq!(new.readiness().is_ok(), is_ready);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_child_that_starts_without_its_state_proves_nothing() {
+    let mut cluster = Cluster::new(hot(), &["n1", "n3"], 30).await;
+    cluster.inject(fault(Accept, Fails).on("n2"));
+    let bad = cluster.join("n2").await;
+    assert!(is_never_ready(&bad, seconds(20)).await);
+
+    // The rooms of n3 start from their arguments on n2. Those of n1 would need a while to fail again.
+    cluster.inject(fault(Prepare, Takes(seconds(2))));
+    cluster.hub("n1").operator().cordon().await.unwrap();
+    cluster.crash("n3").await;
+    assert!(is_never_ready(&bad, seconds(20)).await);
+    assert!(cluster.running_on("n2") > 0);
 }
 
 /// A new node to which rooms move, of which the first few have this mishap in `begin_serving`.
