@@ -48,7 +48,7 @@ enum Mishap {
     /// The callback waits until the fault ends.
     Hangs,
     Takes(Duration),
-    /// The callback blocks its thread, so that no timeout can end the callback.
+    /// The clock jumps, as if the callback blocked its thread. So no timeout ends the callback.
     Blocks(Duration),
     FailsAfter(Duration),
     Stops,
@@ -135,7 +135,7 @@ impl<const IS_ROOM: bool> Counter<IS_ROOM> {
                     }
                 }
                 Mishap::Takes(span) => sleep(span).await,
-                Mishap::Blocks(span) => tokio::task::block_in_place(|| std::thread::sleep(span)),
+                Mishap::Blocks(span) => tokio::time::advance(span).await,
                 Mishap::FailsAfter(span) => {
                     sleep(span).await;
                     return Err(ChildError::new("the database is away"));

@@ -285,7 +285,7 @@ async fn a_child_that_can_neither_give_its_state_nor_resume_keeps_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(start_paused = true)]
 async fn a_snapshot_that_comes_after_its_timeout_outlives_a_panic() {
     let mut config = config();
     config.set("migration", "hot:handover:state_query_timeout=1s").unwrap();
