@@ -12,11 +12,13 @@ import http.client
 import json
 import os
 import re
+import secrets
 import signal
 import socket
 import struct
 import subprocess
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Iterator
@@ -42,10 +44,16 @@ class Cluster:
         self.args = args
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         self.requests = 0
+        # One explicit secret as cookie and token, because the defaults of the programs may differ.
+        self.secret = secrets.token_hex()
+        self.scratch = tempfile.TemporaryDirectory()
+        self.secret_file = Path(self.scratch.name) / "secret"
+        self.secret_file.write_text(self.secret)
 
     def start(self, node: int) -> None:
         program = self.args.programs[node % len(self.args.programs)]
         flags = [f"--name=n{node}", f"--listen=127.0.0.1:{LINKS + node}", f"--admin=127.0.0.1:{ADMIN + node}"]
+        flags += [f"--cookie-file={self.secret_file}", f"--admin-token-file={self.secret_file}"]
         flags.append(f"--join=127.0.0.1:{LINKS}" if node else "--set=first_start=true")
         with open(self.args.logs / f"n{node}.log" if self.args.logs else os.devnull, "ab") as log:
             self.nodes[node] = subprocess.Popen([program, "node", *flags], stdout=log, stderr=log)
@@ -60,7 +68,8 @@ class Cluster:
         self.requests += 1
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", ADMIN + node, timeout=self.args.limit)) as to:
             text = json.dumps(body) if body else None
-            to.request("POST" if body else "GET", path, text, {"content-type": "application/json"})
+            headers = {"content-type": "application/json", "authorization": f"Bearer {self.secret}"}
+            to.request("POST" if body else "GET", path, text, headers)
             reply = to.getresponse()
             if reply.status != 200:
                 raise ConnectionError(f"n{node} answers {path} with {reply.status}: {reply.read().decode()}")

@@ -36,7 +36,6 @@ x-node: &node
     - --admin-token-file=/etc/process-hub/token
     - --data-dir=/var/lib/process-hub/data
     - --partition=majority:3
-    - --migration=cold:handover
     - --leave-timeout=60
   environment:
     PROCESS_HUB_TOKEN_FILE: /etc/process-hub/token

@@ -22,7 +22,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The promises and upgrades build earlier commits.
+          # The checks of an upgrade need the previous release.
           fetch-depth: 0
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3

@@ -50,9 +50,15 @@ function writeAddress() {
 }
 
 function readAddress() {
-  const { hub = '', tab = '', search = '', place = '', child, durable } =
+  const { hub = '', tab = '', search = '', place = '', child, durable, pass } =
     Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+  // The link of `process-hub page` has a pass, which must not stay in the address bar.
+  if (pass && /^[0-9a-f]+$/.test(pass)) {
+    setToken(pass);
+    state.needsToken = false;
+  }
   openHub(hub, { tab, search, place, selected: child ? { id: child, durable } : undefined });
+  if (pass) writeAddress();
 }
 
 /** @param {Partial<typeof state>} view The changes of the list's tab, filters or page. */

@@ -2,6 +2,8 @@
 //! A browser gets a live page at `/v1/page/`. The feature `gateway` adds the module of that name, which serves durable
 //! children to applications.
 //!
+//! By default, only the user who runs the program can use the API: see [`Admin::serve`].
+//!
 //! ```no_run
 //! # async fn example(node: driver::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
 //! use process_hub_admin::Admin;
@@ -41,11 +43,14 @@ mod server;
 #[doc(hidden)]
 pub mod shared;
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{fmt, io};
 
 use axum::Router;
+use data_encoding::HEXLOWER;
 use driver::NodeHandle;
+use process_hub_codec::user_secrets::UserSecret;
 use process_hub_core::log;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -62,8 +67,9 @@ use server::slots::{LOBBY, Lobby};
 pub use server::stop::AdminServer;
 use server::stop::stopped;
 use shared::is_loopback;
+use shared::pass::Pass;
 
-/// The admin API of a node. Serve it after the node's hubs have started: a node without hubs counts as ready.
+/// The admin API of a node. `/v1/ready` covers the hubs that have started, and fails while there is none.
 #[must_use = "nothing is served before `serve` or `router`"]
 pub struct Admin {
     resources: Resources,
@@ -89,6 +95,9 @@ pub enum AdminError {
     /// The listener's local address could not be read.
     #[error("cannot read the address of the admin API's listener: {0}")]
     Listener(#[source] io::Error),
+    /// The operating system has no random numbers for the default token.
+    #[error("the system has no random numbers for the admin token ({0}): give `Admin::token`")]
+    NoRandomness(#[source] io::Error),
 }
 
 process_hub_core::debug_as_sentence!(AdminError);
@@ -101,7 +110,8 @@ impl Admin {
     }
 
     /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health`, `/v1/ready` and the static files of the
-    /// live page. Surrounding white space is ignored.
+    /// live page. This token replaces the user's, and commands need it in `--token-file`. Surrounding white space is
+    /// ignored.
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
         self.token = Some(token.as_ref().trim().to_owned());
         self.token_source = None;
@@ -117,8 +127,8 @@ impl Admin {
         Self { token_source: Some(Arc::new(current)), ..self.token(first) }
     }
 
-    /// Serves without a token on any address, and through proxies. Every client that reaches the API can start, stop
-    /// and call children.
+    /// Serves without a token on any address. Every client that reaches the API can start, stop and call children,
+    /// and so can every user of this machine.
     pub fn without_token(mut self) -> Self {
         self.token = None;
         self.token_source = None;
@@ -159,15 +169,26 @@ impl Admin {
     }
 
     /// Serves the API on `listener` in a task of the current tokio runtime, with limits on connections
-    /// and on slow clients. Behind a proxy, always set a token: its clients look local, and some proxies, such as a
-    /// current nginx, cannot be recognised.
+    /// and on slow clients.
+    ///
+    /// Without [`Admin::token`], requests need the private token of the user who runs this process. That is the file
+    /// `token` in `$PROCESS_HUB_SECRETS`, or else in `~/.process-hub`, and the first node makes it. This user's
+    /// `process-hub` commands find it by themselves, and `process-hub page` prints a link to the live page. If the file
+    /// cannot be made or is not private, the node logs a warning, and answers only probes.
     ///
     /// # Errors
     /// Fails if the listener is not on loopback and there is no token of at least 32 bytes, unless
     /// [`Admin::without_token`] was called.
     pub fn serve(self, listener: TcpListener) -> Result<AdminServer, AdminError> {
-        let is_exposed = !is_loopback(&listener.local_addr().map_err(AdminError::Listener)?);
-        let router = router::standalone(&self.resources, self.guard(is_exposed)?);
+        let addr = listener.local_addr().map_err(AdminError::Listener)?;
+        let has_default_token = self.needs_token && self.token.is_none() && is_loopback(&addr);
+        let guard = if has_default_token {
+            self.guard_of_user(addr)?
+        } else {
+            self.guard(!is_loopback(&addr))?
+        };
+
+        let router = router::standalone(&self.resources, guard);
         let lobby = Lobby::new(LOBBY, MAX_CONNECTIONS);
         let task = tokio::spawn(connections::serve(
             listener,
@@ -190,10 +211,20 @@ impl Admin {
         }
 
         let shortest = if is_exposed { MIN_SECRET_BYTES } else { 1 };
-        Ok(Guard::new(&self.hosts, self.token.clone())
-            .with_token_source(self.token_source.clone(), shortest)
-            .local_only(self.needs_token && token.is_none()))
+        Ok(Guard::new(&self.hosts, self.token.clone()).with_token_source(self.token_source.clone(), shortest))
     }
+
+    fn guard_of_user(&self, addr: SocketAddr) -> Result<Guard, AdminError> {
+        let token = UserSecret::Token.read_or_create(random()?);
+        let pass = Pass::new(&token, addr, &HEXLOWER.encode(&random()?));
+        Ok(Guard::new(&self.hosts, Some(token)).with_pass(pass, self.resources.stop.subscribe()))
+    }
+}
+
+fn random() -> Result<[u8; 32], AdminError> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).map_err(|error| AdminError::NoRandomness(io::Error::other(error.to_string())))?;
+    Ok(bytes)
 }
 
 impl fmt::Debug for Admin {

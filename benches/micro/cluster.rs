@@ -91,7 +91,7 @@ fn lookup(c: &mut Criterion) {
 
     let ids: Vec<ChildId> = (0..count).map(id).collect();
     let mut turn = 0;
-    c.bench_function("get_pid of 100k", |b| {
+    c.bench_function("pid of 100k", |b| {
         b.iter(|| {
             // The stride is coprime to `count`, so lookups visit every child and avoid neighbouring ones.
             turn = (turn + 7_919) % count;

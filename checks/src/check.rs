@@ -65,7 +65,7 @@ pub enum Check {
     /// handover.
     Ordered,
     /// A state arrives with the belongings that were packed with it, though the marks of watches may have advanced.
-    /// Premise: all nodes speak protocol 8.
+    /// No premise.
     Whole,
 }
 
@@ -74,13 +74,13 @@ impl Check {
     pub const ALL: &'static [Check] = {
         use Check::*;
         &[
-            Calls, Local, Started, Undone, State, Agree, Truth, Rest, Monitors, Listed, Survives, Stopped, Single,
-            Cold, Tokens, Fresh, Moved, Served, Counted, Mailbox, Ordered, Whole,
+            Calls, Local, Started, Undone, State, Agree, Truth, Rest, Monitors, Whole, Listed, Survives, Stopped,
+            Single, Cold, Tokens, Fresh, Moved, Served, Counted, Mailbox, Ordered,
         ]
     };
 
     /// The checks without a premise.
-    pub const ALWAYS: &'static [Check] = Self::ALL.split_at(9).0;
+    pub const ALWAYS: &'static [Check] = Self::ALL.split_at(10).0;
 
     /// The checks that judge each message by itself.
     pub(crate) const OF_MESSAGES: [Check; 4] = [Check::Served, Check::Counted, Check::Mailbox, Check::Ordered];

@@ -92,8 +92,6 @@ pub struct Premises {
     pub moves_may_time_out: bool,
     /// A caller or a child has given a message a cause to fail.
     pub may_fail_messages: bool,
-    /// All nodes speak protocol 8 or later, so mailboxes and belongings travel.
-    pub moves_are_whole: bool,
     /// Children work their mailboxes off, and the test records all counts of dropped messages and all broken links.
     pub accounts_for_casts: bool,
     /// Under any fault, the test calls [`link_broke`](crate::Checker::link_broke) before a frame can be lost, and
@@ -118,7 +116,7 @@ impl Premises {
         let is_fenced = self.has_quorum && !self.has_long_pauses;
         let is_single = (is_healthy || is_fenced) && !self.has_active_replicas && !self.moves_overlap;
         let moves_finish = is_healthy && !self.moves_may_time_out;
-        let mail_follows = moves_finish && self.faults == Faults::Planned && self.moves_are_whole;
+        let mail_follows = moves_finish && self.faults == Faults::Planned;
         let applies = |check: &Check| match check {
             Check::Listed => self.faults <= Faults::Unforgotten,
             Check::Survives => self.faults <= Faults::Remembered,
@@ -129,10 +127,9 @@ impl Premises {
             Check::Tokens => self.has_quorum && !self.has_active_replicas,
             Check::Moved => moves_finish && self.all_hand_over,
             Check::Served => moves_finish && self.faults == Faults::Planned && !self.may_fail_messages,
-            Check::Counted => (is_healthy || self.shows_all_risks) && self.moves_are_whole && self.accounts_for_casts,
+            Check::Counted => (is_healthy || self.shows_all_risks) && self.accounts_for_casts,
             Check::Mailbox => mail_follows && self.accounts_for_casts && self.reports_room,
             Check::Ordered => mail_follows && self.all_hand_over,
-            Check::Whole => self.moves_are_whole,
             other => Check::ALWAYS.contains(other),
         };
 

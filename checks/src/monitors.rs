@@ -46,7 +46,8 @@ impl Fate {
             (EndReason::Superseded, _) if !self.has_served && *exit != ExitReason::Normal => true,
             // An instance that fails to resume leaves its state to the next one.
             (EndReason::Moved, _) if self.has_given_state && matches!(exit, ExitReason::Error(_)) => true,
-            _ if matches!(exit, ExitReason::Error(_)) => false,
+            // A successor that fails after the order to stop, and has never served, ends for the reason of that order.
+            _ if matches!(exit, ExitReason::Error(_)) && (self.has_served || self.order.is_none()) => false,
             (EndReason::Idle, _) => self.was_idle,
             (EndReason::Finished, order) => *exit == ExitReason::Normal || *exit == ExitReason::Shutdown && order.is_none(),
             (EndReason::Stopped, Some(StopReason::Stopped | StopReason::RolledBack))
@@ -92,7 +93,7 @@ impl Monitors {
             // A start can fail because it is stopped.
             ChildEvent::StartFailed { .. } => Some(ExitReason::Killed),
             ChildEvent::Idle => None,
-            ChildEvent::State { state: Ok(_), .. } | ChildEvent::TracedState { state: Ok(_), .. } => {
+            ChildEvent::State { state: Ok(_), .. } => {
                 return self.fates.entry(instance.clone()).or_default().has_given_state = true;
             }
             ChildEvent::ServingBegun { result: Ok(()) } => {

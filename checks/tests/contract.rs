@@ -3,7 +3,7 @@
 use process_hub_checks::Check::{self, *};
 use process_hub_checks::contract::{Faults, Memory, Premises};
 
-const OF_MAIL: [Check; 4] = [Counted, Mailbox, Ordered, Whole];
+const OF_MAIL: [Check; 3] = [Counted, Mailbox, Ordered];
 
 /// The other checks that are off after `change`, on a hub with a quorum and cold handover.
 fn disabled(faults: Faults, change: fn(&mut Premises)) -> Vec<Check> {
@@ -75,7 +75,6 @@ fn each_check_of_mail_has_its_premises() {
     let disabled = |change: fn(&mut Premises)| {
         let mut it = Premises::new(Faults::Planned);
         it.all_hand_over = true;
-        it.moves_are_whole = true;
         it.accounts_for_casts = true;
         it.reports_room = true;
         change(&mut it);
@@ -88,5 +87,4 @@ fn each_check_of_mail_has_its_premises() {
     assert_eq!(disabled(|it| it.all_hand_over = false), [Ordered]);
     assert_eq!(disabled(|it| it.reports_room = false), [Mailbox]);
     assert_eq!(disabled(|it| it.accounts_for_casts = false), [Counted, Mailbox]);
-    assert_eq!(disabled(|it| it.moves_are_whole = false), OF_MAIL);
 }

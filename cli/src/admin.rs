@@ -57,18 +57,8 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<BoundApi>> {
     let addrs: Vec<SocketAddr> = tokio::net::lookup_host(&wanted).await.map_err(no_address)?.collect();
     let open = addrs.iter().any(|addr| !is_loopback(addr));
     if open && token.is_none() {
-        return Err(Failure::usage(format!("--admin {wanted} is not a loopback address, and there is no token"))
+        return Err(Failure::usage(format!("--admin {wanted} is not a loopback address, and no token was given"))
             .hint("give --admin-token-file FILE, or serve at 127.0.0.1"));
-    }
-
-    if token.is_none() && !args.admin_host.is_empty() {
-        tracing::warn!(
-            "--admin-host without --admin-token-file: if a proxy serves that name, the admin API may be open to all"
-        );
-    } else if token.is_none() {
-        tracing::info!(
-            "the admin API has no token: set one before you add a proxy, since not every proxy is recognised"
-        );
     }
 
     if let Some((path, token)) = args.admin_token_file.as_deref().zip(token.as_ref()) {

@@ -73,6 +73,7 @@ fn run(command: Command) -> failure::Outcome {
         Command::Hubs(args) => client::hubs(&args),
         Command::Doctor(args) => client::doctor(&args),
         Command::Top(args) => client::top(&args),
+        Command::Page(args) => client::page(&args),
         Command::Ls(args) => client::ls(&args),
         Command::Get(args) => client::get(&args),
         Command::SetMetadata(args) => client::set_metadata(&args),

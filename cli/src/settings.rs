@@ -20,6 +20,7 @@
 use clap::Args;
 use process_hub_core::config::{
     ConfigError, Distribution, HubConfig, MembershipConfig, Migration, Partition, Redundancy, Synchronization,
+    spell_out_stored,
 };
 use process_hub_core::id::HubId;
 use toml::{Table, Value};
@@ -40,17 +41,17 @@ pub(crate) struct Strategies {
     /// How many copies of a child run: singularity or replication:N[:active-passive] [default: singularity]
     #[arg(long, value_name = "STRATEGY")]
     redundancy: Option<Redundancy>,
-    /// How a child moves: cold, hot or autonomous [default: cold]
+    /// How a child moves: cold, hot or autonomous. Under cold and hot its state moves too, unless you add
+    /// :handover=false [default: cold]
     #[arg(long, value_name = "STRATEGY")]
     migration: Option<Migration>,
-    /// Hand a child's state over when it moves
+    /// Hand a child's state over when it moves, whatever the migration's options say. That is the default
     #[arg(long)]
     handover: bool,
     /// How changes reach the other nodes: pubsub or gossip [default: pubsub]
     #[arg(long, value_name = "STRATEGY")]
     sync: Option<Synchronization>,
-    /// What happens during a network partition: divergence (both sides serve), majority:N, static:N:startup-confirm or
-    /// dynamic:PERCENT. Without startup-confirm, static:N serves before it has seen N nodes, so a child can run twice
+    /// What happens during a network partition: divergence (both sides serve), majority:N, static:N or dynamic:PERCENT
     /// [default: divergence]
     #[arg(long, value_name = "STRATEGY")]
     pub(crate) partition: Option<Partition>,
@@ -123,9 +124,22 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
 fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Problem> {
     let id = HubId::new(name).map_err(|error| Problem::Arguments(format!("hub `{name}`: {error}")))?;
     let mut config = HubConfig::new(id);
-    apply_table("hub", &file.hub, |field, value| config.set(field, value))?;
+    if file.turns_handover_off {
+        config.migration = config.migration.without_handover();
+    }
+
+    let mut set = |field: &str, value: &str| {
+        // A file is stored data, so a quorum keeps the meaning that it has in stored text.
+        let is_stored_text = field == "partition" || field == "migration" && file.turns_handover_off;
+        if is_stored_text {
+            config.set(field, &spell_out_stored(value))
+        } else {
+            config.set(field, value)
+        }
+    };
+    apply_table("hub", &file.hub, &mut set)?;
     if let Some(own) = file.hubs.get(name) {
-        apply_table(&format!("hubs.{name}"), own, |field, value| config.set(field, value))?;
+        apply_table(&format!("hubs.{name}"), own, set)?;
     }
 
     let in_file = config.check().err();
@@ -303,6 +317,34 @@ mod tests {
     }
 
     #[test]
+    fn handover_is_on_unless_it_is_turned_off() {
+        for (line, text, hands_over) in [
+            ("", "", true),
+            ("--handover", "", true),
+            ("--migration hot", "", true),
+            ("", "[hub]\nmigration = \"hot\"\n", true),
+            ("--migration hot:handover=false", "", false),
+            ("", "[hub]\nmigration = { strategy = \"cold\", handover = false }\n", false),
+            ("--redundancy replication:2", "", false),
+        ] {
+            assert_eq!(given(line, text, &[]).unwrap().hubs[0].hands_over(), hands_over, "{line:?} {text:?}");
+        }
+    }
+
+    #[test]
+    fn a_quorum_has_safe_defaults_in_flags_and_its_stored_meaning_in_a_file() {
+        let partition = |line, text| given(line, text, &[]).unwrap().hubs[0].partition.to_string();
+        assert_eq!(partition("--partition static:2", ""), "static:2:startup-confirm");
+        assert_eq!(partition("--set partition=static:2", ""), "static:2:startup-confirm");
+        assert_eq!(partition("", "[hub]\npartition = \"static:2\"\n"), "static:2:startup_confirm=false");
+        assert_eq!(partition("", "[hub]\npartition = \"static:2:startup-confirm\"\n"), "static:2:startup-confirm");
+        assert_eq!(
+            partition("", "[hubs.x]\npartition = { strategy = \"majority\" }\n"),
+            "majority:initial_cluster_size=1"
+        );
+    }
+
+    #[test]
     fn config_errors_name_their_location() {
         for (line, text, expected) in [
             (
@@ -310,6 +352,7 @@ mod tests {
                 "",
                 "--handover: migration `autonomous` has none: use cold or hot",
             ),
+            ("--set partition=majority", "", "add the number of nodes, as in majority:3"),
             ("--set lease", "", "--set lease: not an option and its value"),
             ("--set colour=red", "", "--set colour=red: "),
             ("--set lease=soon", "", "write it as 10s"),

@@ -179,7 +179,8 @@ impl Child {
     }
 
     /// Like [`Child::call`], under your key: 1 to 256 characters of visible ASCII. A repeat gets the first reply for as
-    /// long as the kind keeps its keys, also with another token of the same principal.
+    /// long as the kind keeps its keys, also with another token of the same principal. Another message under that key
+    /// fails.
     ///
     /// # Errors
     /// The same as for `call`, and `key_reused` if the key was used for another message.

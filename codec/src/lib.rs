@@ -25,6 +25,8 @@
 extern crate self as process_hub_codec;
 
 #[doc(hidden)]
+pub mod fields;
+#[doc(hidden)]
 pub mod files;
 mod guarded;
 mod local_time;
@@ -34,6 +36,8 @@ pub mod parameters;
 mod stack;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod user_secrets;
 
 use std::any::Any;
 
@@ -161,7 +165,8 @@ pub fn has_mark(bytes: &[u8]) -> bool {
 /// Decodes arguments, a message or a reply, in any form.
 ///
 /// # Errors
-/// When `bytes` are not exactly one value of the type `T`.
+/// When `bytes` are not exactly one value of the type `T`, or a message has an argument that its sender requires and
+/// `T` would ignore.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     read::<T, MAX_PAYLOAD_IN_MEMORY>(bytes, None)
 }
@@ -191,18 +196,44 @@ fn large_blob(bytes: &Bytes) -> Option<Bytes> {
 /// Decodes a child's state, in any form. A state may be larger than the values that [`decode`] accepts.
 ///
 /// # Errors
+/// As [`decode`]. It also refuses a state that seems to have a renamed field: one that has a value in a field that `T`
+/// does not know, and lacks a field that `T` writes.
+pub fn decode_state<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+    decode_state_without(bytes, &[])
+}
+
+/// Like [`decode_state`], and drops the fields with these names if `T` does not know them.
+///
+/// # Errors
+/// As [`decode_state`].
+pub fn decode_state_without<T: Serialize + DeserializeOwned>(bytes: &[u8], retired: &[&str]) -> Result<T, Error> {
+    let (value, skipped) = decode_large_with_ignored(bytes)?;
+    let difference = fields::Difference::of_state(bytes, &value, &skipped);
+    let renamed = difference.renamed(|name| retired.contains(&name));
+    if renamed.is_empty() {
+        return Ok(value);
+    }
+
+    let problem = fields::renamed_problem(&renamed);
+    Err(Error::Decode(format!("{problem}; to drop the value, pass the name to `decode_state_without`")))
+}
+
+/// Like [`decode`], for a value that may be as large as a state.
+///
+/// # Errors
 /// As [`decode`].
-pub fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
+#[doc(hidden)]
+pub fn decode_large<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     read::<T, MAX_STATE_IN_MEMORY>(bytes, None)
 }
 
-/// Like [`decode_state`], and also returns the fields that `T` has ignored, at any depth. Serde hides
+/// Like [`decode_large`], and also returns the fields that `T` has ignored, at any depth. Serde hides
 /// those of a flattened struct, and of an enum with `tag` or `untagged`.
 ///
 /// # Errors
 /// As [`decode`].
 #[doc(hidden)]
-pub fn decode_state_with_ignored<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, IgnoredFields), Error> {
+pub fn decode_large_with_ignored<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, IgnoredFields), Error> {
     let mut ignored = IgnoredFields::default();
     let value = read::<T, MAX_STATE_IN_MEMORY>(bytes, Some(&mut ignored))?;
     Ok((value, ignored))

@@ -26,7 +26,7 @@ pub(crate) fn warn_if_written<R>(state: &'static str, encode: impl FnOnce() -> R
     if HAS_WRITTEN_TIME.get() && WARNED_TYPES.lock().is_ok_and(|mut warned| warned.insert(state)) {
         tracing::warn!(
             state,
-            "a state contains a time of this node's clock, which is wrong on other nodes: in place of `ctx.now()`, use `ctx.set_timer` or `ctx.wall_clock()`"
+            "a state contains a time of this node's clock, which is wrong on other nodes: keep a `Moment` from `ctx.now()`, or a date of the wall clock"
         );
     }
 

@@ -14,8 +14,7 @@ use process_hub_core::config::{HubConfig, Migration, NodeConfig};
 use process_hub_core::driver::{Effect, Reply};
 use process_hub_core::id::{Addr, ChildId, HubId, Kind, NodeId, RequestId};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::wire::Cookie;
-use process_hub_embed::{BoxError, Children, Dir, Embedded, Instance, Setup, Tcp};
+use process_hub_embed::{BoxError, Children, Dir, Embedded, Instance, Setup, Tcp, user_cookie};
 
 type Outcome<T> = Result<T, BoxError>;
 
@@ -64,12 +63,12 @@ impl Server {
         node.join = join.to_vec();
 
         let mut hub = HubConfig::new(HubId::new("game")?);
-        hub.migration = Migration::hot_swap().with_handover();
+        hub.migration = Migration::hot_swap();
         hub.set("partition", "majority:3")?;
         hub.set("stop_timeout", "100ms")?;
         hub.set("recovery_grace", "1s")?;
 
-        let setup = Setup::new(node, hub, Cookie::new("the secret of this example")?)?;
+        let setup = Setup::new(node, hub, user_cookie()?)?;
         let node = Embedded::new(setup, Dir::open(data.join(name))?)?;
         Ok(Server { node, tcp, began: Instant::now(), replies: BTreeMap::new() })
     }

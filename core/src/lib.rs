@@ -74,7 +74,6 @@ mod api;
 mod calls;
 #[doc(hidden)]
 pub mod causes;
-mod compat;
 pub mod config;
 #[doc(hidden)]
 pub mod content;
@@ -146,18 +145,3 @@ pub use settings::Difference;
 pub use time::Time;
 #[doc(hidden)]
 pub use trials::RefusedState;
-
-// The deprecated first driver interface (`compat`), exported under the paths that old programs use.
-#[cfg(feature = "testing")]
-#[doc(hidden)]
-pub use compat::testing;
-#[doc(hidden)]
-#[allow(deprecated, reason = "their old paths")]
-pub use compat::{ChildEvent, Effect, Effects, HubInput, Input, LinkEvent, message, message::Message};
-
-#[doc(hidden)]
-#[allow(deprecated, reason = "their old paths")]
-pub mod effect {
-    pub use crate::compat::{Effect, Effects, Fingerprint};
-    pub use crate::driver::{Lane, StopReason};
-}

@@ -35,7 +35,6 @@ use crate::small_map::SmallMap;
 use crate::steering::{Steer, SteerError};
 use crate::swim::{Fact, FailureDetector, Route};
 use crate::time::Time;
-use crate::wire::version;
 use attempts::LeaveAttempt;
 
 /// A member's state, as this node sees it.
@@ -101,8 +100,6 @@ pub struct Node {
     /// Hubs that this node is leaving or has left. This incarnation cannot rejoin them.
     closing_hubs: SmallMap<HubId, Leaving>,
     closed_hubs: BTreeSet<HubId>,
-    /// A cap on [`HubOptions::max_protocol`], which only drivers of the deprecated interface (`compat`) lower.
-    max_protocol: u16,
     effect_tracker: EffectTracker,
     breaches: Vec<Breach>,
     partial_messages: parts::PartialMessages,
@@ -146,7 +143,6 @@ impl Node {
             known_names_digest: None,
             closing_hubs: SmallMap::new(),
             closed_hubs: BTreeSet::new(),
-            max_protocol: version::PROTOCOL,
             effect_tracker: EffectTracker::default(),
             breaches: Vec::new(),
             partial_messages: SmallMap::new(),
@@ -261,11 +257,6 @@ impl Node {
     }
 
     fn receive_frame(&mut self, from: Member, bytes: &[u8], effects: &mut Effects) {
-        if let Some(max_protocol) = crate::compat::max_protocol(self.member(), &from, bytes) {
-            self.max_protocol = max_protocol;
-            return;
-        }
-
         match crate::wire::codec::decode(bytes) {
             Ok(message) => self.message(from, message, effects),
             Err(error) => {
@@ -349,11 +340,10 @@ impl Node {
             Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
             Request::Stop { ref hub, .. } => (hub, |hub| Reply::Stop(Err(StopError::UnknownHub(hub)))),
             Request::Call { ref hub, .. }
-            | Request::TracedCall { ref hub, .. }
             | Request::Send { ref hub, options: SendOptions { is_call: true, .. }, .. } => {
                 (hub, |hub| Reply::Call(Err(CallError::UnknownHub(hub))))
             }
-            Request::Cast { ref hub, .. } | Request::TracedCast { ref hub, .. } | Request::Send { ref hub, .. } => {
+            Request::Cast { ref hub, .. } | Request::Send { ref hub, .. } => {
                 (hub, |hub| Reply::Cast(Err(CallError::UnknownHub(hub))))
             }
             Request::GetOrStart { ref hub, .. } => {
@@ -387,12 +377,7 @@ impl Node {
         }
     }
 
-    fn open_hub(
-        &mut self,
-        config: HubConfig,
-        mut options: HubOptions,
-        effects: &mut Effects,
-    ) -> Result<(), ConfigError> {
+    fn open_hub(&mut self, config: HubConfig, options: HubOptions, effects: &mut Effects) -> Result<(), ConfigError> {
         let disk = self
             .next_hub_disk
             .take()
@@ -429,7 +414,6 @@ impl Node {
         let alone = others.is_empty() && !waits && options.startup_nodes <= 1;
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
 
-        options.max_protocol = options.max_protocol.min(self.max_protocol);
         self.open_account(&hub, options.accounting.clone());
         hub.set_options(options);
         if let Some(boot) = self.earlier_boot {

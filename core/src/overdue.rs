@@ -61,6 +61,8 @@ pub enum Awaited {
     Alter,
     /// The time that [`Input::HandlerLimits`] allows.
     BeforeMove,
+    /// 30 s.
+    BeginServing,
 }
 
 impl Awaited {
@@ -76,6 +78,7 @@ impl Awaited {
             Self::GiveState => "`ChildEvent::StateTaken`",
             Self::Alter => "`ChildEvent::Altered`",
             Self::BeforeMove => "`ChildEvent::MayMove`",
+            Self::BeginServing => "`ChildEvent::ServingBegun`: the child handles no message without it",
         }
     }
 }
@@ -230,11 +233,12 @@ impl EffectTracker {
             }
             Input::Child { hub, sequence, event } => {
                 let effect = match event {
-                    ChildEvent::State { .. } | ChildEvent::TracedState { .. } => Awaited::TakeState,
+                    ChildEvent::State { .. } => Awaited::TakeState,
                     ChildEvent::SnapshotPending { is_busy: true, .. } => Awaited::TakeState,
                     ChildEvent::StateTaken { .. } => Awaited::GiveState,
                     ChildEvent::Altered { .. } => Awaited::Alter,
                     ChildEvent::MayMove => Awaited::BeforeMove,
+                    ChildEvent::ServingBegun { .. } => Awaited::BeginServing,
                     _ => return,
                 };
 
@@ -269,12 +273,14 @@ impl EffectTracker {
             Effect::Stop { hub, sequence, deadline, .. } => {
                 return self.stops.push_back((now + *deadline + *deadline, hub.clone(), *sequence));
             }
-            Effect::BeginServing { hub, sequence, .. } | Effect::Serve { hub, sequence, .. } => {
-                let key = (Awaited::TakeState, of(hub, *sequence));
-                if let Some((sign, _)) = self.late.get_mut(&key) {
+            Effect::BeginServing { hub, sequence, .. } => {
+                let snapshot = (Awaited::TakeState, of(hub, *sequence));
+                if let Some((sign, _)) = self.late.get_mut(&snapshot) {
                     *sign = PendingEvidence::Cancelled(now + LONG_TIMEOUT);
                 }
-                return self.cancel(&key);
+                self.cancel(&snapshot);
+
+                ((Awaited::BeginServing, of(hub, *sequence)), now + LONG_TIMEOUT)
             }
             Effect::HubClosed { hub } => {
                 self.handler_timeouts.remove(hub);
@@ -383,13 +389,14 @@ impl EffectTracker {
         }
     }
 
-    /// Warns only of writes. A correct driver may wait for a slow child, handler or name server, and may skip a sample.
+    /// Warns only of writes, and of a move that cannot end. A correct driver may wait for a slow child, handler or name
+    /// server, and may skip a sample.
     fn log_overdue(&mut self, overdue: &Overdue) {
         let times = self.late_counts.entry(overdue.effect).or_default();
         *times += 1;
         match overdue.effect {
             _ if !times.is_power_of_two() => {}
-            Awaited::Persist => crate::log::warn!(times = *times, "{overdue}"),
+            Awaited::Persist | Awaited::BeginServing => crate::log::warn!(times = *times, "{overdue}"),
             _ => crate::log::info!(times = *times, "{overdue}"),
         }
     }

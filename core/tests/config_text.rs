@@ -70,7 +70,7 @@ fn partition() -> impl Strategy<Value = Partition> {
         .prop_map(|(quorum_size, startup_confirm)| Partition::StaticQuorum { quorum_size, startup_confirm });
     let dynamic = (any::<u32>(), span())
         .prop_map(|(quorum_size, threshold_time)| Partition::DynamicQuorum { quorum_size, threshold_time });
-    let majority = (any::<u32>(), any::<bool>()).prop_map(|(initial_cluster_size, track_max_size)| {
+    let majority = (1_u32.., any::<bool>()).prop_map(|(initial_cluster_size, track_max_size)| {
         Partition::MajorityQuorum { initial_cluster_size, track_max_size }
     });
     prop_oneof![Just(Partition::Divergence), fixed, dynamic, majority]
@@ -135,9 +135,11 @@ fn short_forms_parse_as_documented() {
     let sync_interval = Duration::from_millis(1_500);
     assert_eq!("pubsub:sync_interval=1500ms".parse(), Ok(Synchronization::PubSub { sync_interval }));
 
-    for (text, printed) in
-        [("hot", "hot"), ("gossip:recipients=3", "gossip"), ("cold:state_ttl=60s", "cold:state_ttl=1m")]
-    {
+    for (text, printed) in [
+        ("hot", "hot:handover"),
+        ("gossip:recipients=3", "gossip"),
+        ("cold:state_ttl=60s", "cold:handover:state_ttl=1m"),
+    ] {
         let mut config = config();
         let field = if text.starts_with("gossip") { "synchronization" } else { "migration" };
         config.set(field, text).unwrap();
@@ -148,6 +150,39 @@ fn short_forms_parse_as_documented() {
             config.synchronization.to_string()
         };
         assert_eq!(shown, printed);
+    }
+}
+
+#[test]
+fn omitted_options_take_their_safe_defaults() {
+    assert!(config().hands_over());
+    for text in ["cold", "hot", "hot:retention=1s"] {
+        assert!(text.parse::<Migration>().unwrap().hands_over(), "{text}");
+    }
+    assert_eq!("hot:handover=false".parse(), Ok(Migration::hot_swap().without_handover()));
+    assert_eq!("static:3".parse(), Ok(Partition::StaticQuorum { quorum_size: 3, startup_confirm: true }));
+}
+
+#[test]
+fn a_serialized_configuration_keeps_its_text_and_its_meaning() {
+    for (field, stored, meaning) in [
+        ("migration", "cold", "cold:handover=false"),
+        ("migration", "hot:retention=1s", "hot:handover=false:retention=1s"),
+        ("migration", "cold:handover", "cold"),
+        ("partition", "static:3", "static:3:startup_confirm=false"),
+        ("partition", "static:3:startup-confirm", "static:3"),
+        ("partition", "majority", "majority:1"),
+        ("partition", "majority:track_max_size=false", "majority:1:track_max_size=false"),
+        ("partition", "majority:initial_cluster_size=10", "majority:10"),
+    ] {
+        let mut config = config();
+        config.set(field, meaning).unwrap();
+
+        let format = bincode::config::standard();
+        let bytes = bincode::serde::encode_to_vec(&config, format).unwrap();
+        let text = bincode::serde::encode_to_vec(stored, format).unwrap();
+        assert!(bytes.windows(text.len()).any(|window| window == text), "{stored}");
+        assert_eq!(bincode::serde::decode_from_slice::<HubConfig, _>(&bytes, format).unwrap().0, config);
     }
 }
 
@@ -181,6 +216,8 @@ fn parse_errors_suggest_a_remedy() {
             "`15` is not a duration: write it as 10s, 500ms, 2m or 1h",
         ),
         ("partition", "static:half", "quorum_size: `half` is not a whole number"),
+        ("partition", "majority", "add the number of nodes, as in majority:3"),
+        ("partition", "majority:track_max_size=false", "add the number of nodes"),
         ("stop_timeout", "-1s", "is not a duration"),
         ("stop_timeout", "99999999999999h", "is not a duration"),
         ("colour", "red", "there is no such option: use distribution, redundancy"),

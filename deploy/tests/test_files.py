@@ -100,6 +100,16 @@ class Files(unittest.TestCase):
         with self.assertRaisesRegex(RuntimeError, "could each found a cluster"):
             render({"replicas": 6, "persistence": {"enabled": False}}, "--is-upgrade")
 
+    def test_annotation_tests_no_guess_of_the_store_password(self) -> None:
+        def annotation(password: str, **values: Any) -> str:
+            rendered = render({"store": {"url": f"postgres://hub:{password}@db/hub"}, **values})
+            [found] = re.findall(r"process-hub/files: (.*)", rendered)
+            return str(found)
+
+        # Each rendering has a new cookie.
+        self.assertNotEqual(annotation("one"), annotation("one"))
+        self.assertEqual(annotation("one", existingSecret="own"), annotation("two", existingSecret="own"))
+
     def test_gateway_has_a_port_and_a_service_once_enabled(self) -> None:
         rendered = render({"gateway": {"enabled": True, "existingSecret": "tokens"}})
         for part in ["name: test-process-hub-gateway", "containerPort: 7601", "--gateway=", 'secretName: "tokens"']:

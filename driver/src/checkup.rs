@@ -77,9 +77,6 @@ pub struct HubCheckup {
     pub crowded: Option<String>,
     /// The number of forgotten node names, if a new node can be ready before it has fetched them all.
     pub many_forgotten: Option<usize>,
-    /// The nodes that last spoke an older protocol than this release's. An absent node that this node has never met
-    /// counts only in a hub that has had an older build.
-    pub older_nodes: Vec<NodeId>,
     /// The protocol version of each node that the hub remembers, or 0 if the node is down.
     pub(crate) protocols: BTreeMap<NodeId, u16>,
 }

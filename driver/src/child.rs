@@ -90,6 +90,12 @@ pub trait Child: Sized + Send + 'static {
     ///
     /// A handle from [`Hub::get_or_start`](crate::Hub::get_or_start) starts such a child again for its next message.
     const IDLE_TIMEOUT: Option<Duration> = None;
+    /// The fields that this release has removed from its state on purpose, by their written names and at any depth.
+    ///
+    /// A successor refuses a state that has a value in a field that it does not know, and lacks another field: that is
+    /// how a renamed field looks. The child then stays on its node. The fields in this list are dropped instead. Without
+    /// a new build, the label `retired:KIND.FIELD` on any node does the same.
+    const RETIRED_FIELDS: &'static [&'static str] = &[];
     /// The signature of `start`. The macro writes it, so that the kind reads a release with other parameters.
     #[doc(hidden)]
     const __START: &'static [Signature] = &[];
@@ -181,6 +187,10 @@ pub trait Child: Sized + Send + 'static {
         let _ = to;
     }
 
+    /// Shows the type of the kind's events, if the block of its macro has one.
+    #[doc(hidden)]
+    fn __show_event(_: &mut impl MovedType) {}
+
     /// How long a handover waits for replies that were deferred with [`Context::reply_later`], and for the tasks of
     /// [`Context::spawn`]. The wait is at most half of the migration's `state_query_timeout`, and of the time that a
     /// leave has left. The results of tasks are handled meanwhile, and while a reply is owed, so are timers and streams.
@@ -235,10 +245,15 @@ pub trait Child: Sized + Send + 'static {
     }
 }
 
-/// Learns the type of the state that a kind hands over.
+/// Learns a type whose values move between nodes: the state that a kind hands over, or its event.
 pub trait MovedType {
-    /// The state is a `T`.
+    /// The type is `T`.
     fn is<T: Serialize + DeserializeOwned>(&mut self);
+
+    /// The type is the event of `P`.
+    fn is_event_of<P: crate::Publisher>(&mut self) {
+        self.is::<P::Event>();
+    }
 }
 
 /// The future of the default [`Child::prepare_handover`].

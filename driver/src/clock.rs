@@ -3,8 +3,7 @@
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use process_hub_core::Time;
-
+use crate::moment::Moment;
 use crate::runtime::AnyRuntime;
 use crate::wait::unless;
 
@@ -16,8 +15,8 @@ pub struct Clock(pub(crate) AnyRuntime);
 impl Clock {
     /// The monotonic clock.
     #[must_use]
-    pub fn now(&self) -> Time {
-        self.0.now()
+    pub fn now(&self) -> Moment {
+        Moment::of(self.0.now())
     }
 
     /// The wall clock, in whole milliseconds. It may jump, and differs between nodes.
@@ -28,7 +27,7 @@ impl Clock {
 
     /// Waits for `span`, counted from this call.
     pub fn sleep(&self, span: Duration) -> impl Future<Output = ()> + Send + 'static + use<> {
-        self.0.sleep_until(self.now() + span)
+        self.0.sleep_until(self.0.now() + span)
     }
 
     /// Awaits `work` for at most `limit`. Work that is ready wins, however late it is polled.

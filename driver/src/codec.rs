@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use process_hub_codec as codec;
-use process_hub_codec::parameters::{self, Signature};
+use process_hub_codec::parameters::{self, Decoded, Signature};
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -88,17 +88,25 @@ pub(crate) fn encode_args<C: Child>(args: &C::Args) -> Result<Bytes, CodecError>
 
 /// Decodes a child's arguments, which an earlier release may have written.
 pub(crate) fn decode_args<C: Child>(bytes: &[u8]) -> Result<C::Args, CodecError> {
+    decode_args_with_ignored::<C>(bytes).map(|decoded| decoded.value)
+}
+
+/// Like [`decode_args`], and names an argument that `start` does not take.
+pub(crate) fn decode_args_with_ignored<C: Child>(bytes: &[u8]) -> Result<Decoded<C::Args>, CodecError> {
+    let whole = |value| Decoded { value, ignored: None };
     let migrated = || C::migrate_args(OldArgs(bytes));
     if is_former_bincode::<C>(bytes) {
         // An earlier release wrote these bytes as bincode, perhaps from another type. Try the migration first, because
         // the current type might misread them.
-        return migrated().map_or_else(|| decode(bytes), Ok);
+        return migrated().map_or_else(|| decode(bytes), Ok).map(whole);
     }
 
     // If migration fails too, report the error for the current type: it is the more useful one for an operator.
     // The kind's own conversion comes before the rule for parameters, because it may give a new parameter a value.
-    let converted = || migrated().or_else(|| parameters::decode(bytes, C::__START));
-    decode(bytes).or_else(|error| converted().ok_or(error))
+    match codec::decode(bytes).or_else(|error| migrated().ok_or(error)) {
+        Ok(args) => Ok(whole(args)),
+        Err(error) => parameters::convert(bytes, C::__START, error).map_err(from_codec),
+    }
 }
 
 /// Whether [`decode_args`] gets these arguments from [`Child::migrate_args`].
@@ -112,15 +120,35 @@ fn is_former_bincode<C: Child>(bytes: &[u8]) -> bool {
     Encoding::of(bytes) == Encoding::Bincode && C::ENCODING != Encoding::Bincode
 }
 
+/// Encodes a call or a cast, so that a release without one of its required parameters refuses it.
+pub(crate) fn encode_message<C: Child>(message: &C::Message) -> Result<Bytes, CodecError> {
+    match C::ENCODING {
+        Encoding::MessagePack => parameters::encode_message(message, C::__MESSAGES).map_err(from_codec),
+        Encoding::Bincode => encode(message, Encoding::Bincode),
+    }
+}
+
+/// Like [`encode_message`], in a form that keeps the names. `signatures` describe `T`.
+pub(crate) fn encode_request<T: Serialize>(
+    request: &T,
+    signatures: &[Signature],
+    limit: usize,
+) -> Result<Bytes, CodecError> {
+    parameters::encode_named(request, signatures, limit).map_err(from_codec)
+}
+
 /// Decodes a message, which a release with other parameters may have written.
 #[inline]
-pub(crate) fn decode_message<C: Child>(bytes: &Bytes) -> Result<C::Message, CodecError> {
-    decode_shared(bytes).or_else(|error| parameters::decode(bytes, C::__MESSAGES).ok_or(error))
+pub(crate) fn decode_message<C: Child>(bytes: &Bytes) -> Result<Decoded<C::Message>, CodecError> {
+    parameters::decode_message(bytes, C::__MESSAGES).map_err(from_codec)
 }
 
 /// Like [`decode_message`], for a message that may be as large as a state. `signatures` describe `T`.
-pub(crate) fn decode_request<T: DeserializeOwned>(bytes: &[u8], signatures: &[Signature]) -> Result<T, CodecError> {
-    decode_state(bytes).or_else(|error| parameters::decode(bytes, signatures).ok_or(error))
+pub(crate) fn decode_request<T: DeserializeOwned>(
+    bytes: &[u8],
+    signatures: &[Signature],
+) -> Result<Decoded<T>, CodecError> {
+    parameters::decode(bytes, signatures).map_err(from_codec)
 }
 
 /// Encodes a value of at most [`limits::PAYLOAD`] bytes.
@@ -163,16 +191,16 @@ pub(crate) fn encode_named<T: Serialize + ?Sized>(value: &T, limit: usize) -> Re
     codec::encode_named(value, limit).map_err(from_codec)
 }
 
-/// Decodes a child's state.
+/// Decodes a value that may be as large as a state.
 pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    codec::decode_state(bytes).map_err(from_codec)
+    codec::decode_large(bytes).map_err(from_codec)
 }
 
 /// Decodes a child's state, and names the fields that `T` has ignored.
 pub(crate) fn decode_state_with_ignored<T: DeserializeOwned>(
     bytes: &[u8],
 ) -> Result<(T, codec::IgnoredFields), CodecError> {
-    codec::decode_state_with_ignored(bytes).map_err(from_codec)
+    codec::decode_large_with_ignored(bytes).map_err(from_codec)
 }
 
 /// Fails if a state of `len` bytes is too large to be handed over.

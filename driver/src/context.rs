@@ -20,6 +20,7 @@ use crate::instance::mailbox::Mailbox;
 use crate::instance::progress::OpenTask;
 use crate::instance::reply::{DeferredReplies, Responder};
 use crate::instance::timers::{MIN_PERIOD, TimerKey, Timers};
+use crate::moment::Moment;
 use crate::resources::MissingResource;
 use crate::shared::{Hub, Report};
 use crate::witness::Narrator;
@@ -31,8 +32,8 @@ use crate::witness::Narrator;
 /// |---|---|---|
 /// | [know itself](#the-child-and-its-hub) | [`id`](Self::id), [`hub`](Self::hub), [`resource`](Self::resource) | [`start_cause`](Self::start_cause) to tell a first start from a move, and [`token`](Self::token) to fence writes |
 /// | [read a clock](#clocks) | [`now`](Self::now) | [`wall_clock`](Self::wall_clock) for a date, and [`clock`](Self::clock) inside a task |
-/// | [set a deadline](#named-timers) | [`set_timer`](Self::set_timer), which follows a move | [`send_after`](Self::send_after) or [`run_after`](Self::run_after), if the timer should end with the instance |
-/// | [repeat work](#named-timers) | [`set_interval`](Self::set_interval), which follows a move | [`interval`](Self::interval) or [`run_every`](Self::run_every), if each instance has its own period |
+/// | [set a deadline](#named-timers) | [`set_timer`](Self::set_timer), which follows a move | [`run_after`](Self::run_after), if the timer should end with the instance |
+/// | [repeat work](#named-timers) | [`set_interval`](Self::set_interval), which follows a move | [`run_every`](Self::run_every), if each instance has its own period |
 /// | [do slow work](#tasks) | [`spawn`](Self::spawn) | [`spawn_message`](Self::spawn_message) if handling the result must `await`, [`spawn_cancellable`](Self::spawn_cancellable) to cancel the task, and [`self_sender`](Self::self_sender) for many results |
 /// | [read a connection](#connections) | [`attach_stream`](Self::attach_stream) | [`attach_messages`](Self::attach_messages) if handling an item must `await`, and [`attach_task`](Self::attach_task) for a loop of your own |
 /// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, and [`stream`](#method.stream) for a reply of many items |
@@ -146,9 +147,14 @@ impl<C: Child> Context<C> {
 
 /// # Clocks
 impl<C: Child> Context<C> {
-    /// The runtime's monotonic clock; virtual in a simulation. Each node has its own, so keep no such time in a state.
+    /// The monotonic clock; virtual in a simulation. A reading in the child's state stays right after a move.
     #[must_use]
-    pub fn now(&self) -> Time {
+    pub fn now(&self) -> Moment {
+        Moment::of(self.node_time())
+    }
+
+    /// The same clock, as the core and the runtime count it.
+    pub(crate) fn node_time(&self) -> Time {
         self.hub.runtime().now()
     }
 
@@ -165,7 +171,7 @@ impl<C: Child> Context<C> {
         Clock(self.hub.runtime().clone())
     }
 
-    /// Waits for `span`. No message is handled meanwhile: to be called back instead, use [`Context::send_after`].
+    /// Waits for `span`. No message is handled meanwhile: to be called back instead, use [`Context::set_timer`].
     pub fn sleep(&self, span: Duration) -> impl Future<Output = ()> + Send + 'static + use<C> {
         let runtime = self.hub.runtime();
         runtime.sleep_until(runtime.now() + span)
@@ -174,41 +180,27 @@ impl<C: Child> Context<C> {
 
 /// # Timers of one instance
 impl<C: Child> Context<C> {
-    /// Sends `message` to this instance after `span`. The timer ends with the instance: for a deadline that survives a
-    /// move, use [`Context::set_timer`]. Every instance runs `start`, so a timer that `start` sets in this way begins
-    /// again after each move, even if it has already fired.
-    pub fn send_after(&mut self, span: Duration, message: C::Message) -> TimerKey {
-        let now = self.now();
-        self.timers().once(now, span, Event::Message(message))
-    }
-
-    /// Sends this instance a new message every `period`, first after one period. Periods missed because the child was
-    /// busy are skipped. A period below 1 ms counts as 1 ms. The timer ends with the instance: for a period that
-    /// continues through a move, use [`Context::set_interval`].
-    pub fn interval(&mut self, period: Duration, mut make: impl FnMut() -> C::Message + Send + 'static) -> TimerKey {
-        self.every(period, move || Event::Message(make()))
-    }
-
-    /// Like [`Context::send_after`], but runs a closure on the child instead of sending a message. Nothing is encoded,
-    /// and unlike a message, the closure cannot be sent by other children.
+    /// Runs a closure on the child after `span`, between two messages. The timer ends with the instance, so use it for
+    /// work that does too, such as the timeout of a [`Responder`]. For a deadline, use [`Context::set_timer`].
+    ///
+    /// The node counts a pending timer that a move drops, unless `start` has set it: the successor's `start` sets that
+    /// timer again, even if it has already fired.
     pub fn run_after(&mut self, span: Duration, run: impl FnOnce(&mut C, &mut Self) + Send + 'static) -> TimerKey {
-        let now = self.now();
+        let now = self.node_time();
         self.timers().once(now, span, Event::Run(Box::new(run)))
     }
 
-    /// Like [`Context::interval`], but runs a closure on the child instead of sending a message.
+    /// Runs a closure on the child every `period`, first after one period. Periods missed because the child was busy
+    /// are skipped. A period below 1 ms counts as 1 ms. The timer ends with the instance: for a period that continues
+    /// through a move, use [`Context::set_interval`].
     pub fn run_every(
         &mut self,
         period: Duration,
         run: impl Fn(&mut C, &mut Self) + Clone + Send + 'static,
     ) -> TimerKey {
-        self.every(period, move || Event::Run(Box::new(run.clone())))
-    }
-
-    fn every(&mut self, period: Duration, make: impl FnMut() -> Event<C> + Send + 'static) -> TimerKey {
-        let period = period.max(MIN_PERIOD);
-        let now = self.now();
-        self.timers().every(now, period, Box::new(make))
+        let make = move || Event::Run(Box::new(run.clone()));
+        let now = self.node_time();
+        self.timers().every(now, period.max(MIN_PERIOD), Box::new(make))
     }
 
     pub(crate) fn timers(&mut self) -> &mut Timers<Event<C>> {

@@ -277,8 +277,7 @@ impl CallError {
     }
 
     /// Whether the child's node could not decode the message, and so has not handled it. That node probably runs
-    /// another release of your program, so a repeat helps only after the upgrade. A node of an earlier ProcessHub does
-    /// not mark this case.
+    /// another release of your program, so a repeat helps only after the upgrade.
     #[must_use]
     pub fn is_undecodable(&self) -> bool {
         matches!(self, Self::Refused(why) if why.is_undecodable())

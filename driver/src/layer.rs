@@ -43,13 +43,17 @@ pub use crate::spans::{Callback, Scope, are_on as spans_are_on, current_trace, s
 pub use crate::streams::observer::{Observer, Seen};
 #[cfg(feature = "streams")]
 pub use crate::streams::{MAX_EVENT, Position};
+#[doc(hidden)]
+pub use crate::unread::{how_to_retire, is_retired_by_label, report_ignored_argument};
 pub use crate::view::{RegistryPage, RegistryRow};
 #[doc(hidden)]
 pub use crate::vitals::{Meter, Period, Symptom, Traffic, Vitals};
 #[doc(hidden)]
 pub use crate::witness::{Outgoing, Question, Topic, Transmission, Witness};
 #[doc(hidden)]
-pub use process_hub_codec::parameters::{Parameter, Signature, Style};
+pub use process_hub_codec::fields;
+#[doc(hidden)]
+pub use process_hub_codec::parameters::{Decoded, Parameter, Signature, Style};
 #[doc(hidden)]
 pub use process_hub_core::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 
@@ -438,11 +442,21 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     codec::decode_state(bytes)
 }
 
+/// Like [`encode`], for a call or a query, which a release without one of its required parameters then refuses.
+/// `signatures` describe `T`.
+///
+/// # Errors
+/// As [`encode`].
+#[doc(hidden)]
+pub fn encode_request<T: Serialize>(request: &T, signatures: &[Signature], limit: usize) -> Result<Bytes, CodecError> {
+    codec::encode_request(request, signatures, limit)
+}
+
 /// Like [`decode`], for a message that a release with other parameters may have written. `signatures` describe `T`.
 ///
 /// # Errors
-/// As [`decode`].
+/// As [`decode`], and when the sender requires an argument that `T` does not take.
 #[doc(hidden)]
-pub fn decode_request<T: DeserializeOwned>(bytes: &[u8], signatures: &[Signature]) -> Result<T, CodecError> {
+pub fn decode_request<T: DeserializeOwned>(bytes: &[u8], signatures: &[Signature]) -> Result<Decoded<T>, CodecError> {
     codec::decode_request(bytes, signatures)
 }

@@ -52,6 +52,13 @@
 
 #![forbid(unsafe_code)]
 
+#[cfg(all(panic = "abort", not(feature = "panic-abort")))]
+compile_error!(
+    "ProcessHub restarts a child that panics, but with `panic = \"abort\"` one child's panic ends the whole node, with \
+     the states of all its children. Remove `panic = \"abort\"` from the profile in Cargo.toml. To accept that loss, \
+     turn on the feature `panic-abort` of `process-hub`."
+);
+
 #[cfg(test)]
 extern crate self as driver;
 
@@ -61,7 +68,6 @@ mod checkup;
 mod child;
 mod clock;
 mod codec;
-mod compat;
 #[cfg(feature = "conformance")]
 pub mod conformance;
 mod context;
@@ -83,6 +89,7 @@ mod local_only;
 mod log_backoff;
 mod marks;
 mod messages;
+mod moment;
 mod options;
 pub mod record;
 mod reflect;
@@ -105,6 +112,7 @@ mod streams;
 pub mod testing;
 mod timing;
 mod transport;
+mod unread;
 mod view;
 mod vitals;
 mod wait;
@@ -121,9 +129,6 @@ pub use checkup::{Checkup, HubCheckup};
 pub use child::{Child, ChildError, ServeCause, StartCause, StopCause};
 pub use clock::Clock;
 pub use codec::{CodecError, Encoding, OldArgs};
-#[doc(hidden)]
-#[allow(deprecated, reason = "existing programs import it")]
-pub use compat::ListScope;
 pub use context::Context;
 pub use distributor::Distributor;
 #[cfg(feature = "json")]
@@ -148,6 +153,7 @@ pub use instance::timers::TimerKey;
 pub use log_backoff::Trouble;
 pub use marks::mark;
 pub use messages::MessageFor;
+pub use moment::Moment;
 pub use options::{LinkLimits, NodeOptions};
 pub use resources::{MissingResource, Needs};
 pub use runtime::Runtime;

@@ -57,9 +57,6 @@ pub struct NodeOptions {
     /// Where the node saves the list of children that each hub should run, so that the list survives the loss of all
     /// nodes: see [`crate::saved`]. Default none.
     pub store: Option<Store>,
-    /// Whether each hub of this node turns [handover](crate::Migration::with_handover) on, unless the hub has replicas.
-    /// Default false.
-    pub handover: bool,
     /// Only for `process-hub-harness`.
     #[doc(hidden)]
     pub witness: Option<Arc<dyn Witness>>,
@@ -87,7 +84,6 @@ impl NodeOptions {
             boot: None,
             record: None,
             store: None,
-            handover: false,
             witness: None,
         }
     }

@@ -10,22 +10,14 @@ use process_hub_core::driver::{ChildEvent, Trace};
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::request::Target;
 
-use crate::handle::resend::{OFFER_SERVICE, handle_offer};
 use crate::layer::{Layer, Scope};
 use crate::shared::Report;
 use crate::{CallError, ChildError, CodecError, Responder, Runtime};
 
 type Handler = dyn Fn(Layer, Bytes, Responder<Bytes>) + Send + Sync;
 
+#[derive(Default)]
 pub(crate) struct Services(RwLock<LiteMap<&'static str, Arc<Handler>>>);
-
-impl Default for Services {
-    fn default() -> Self {
-        let mut handlers = LiteMap::new_vec();
-        handlers.insert(OFFER_SERVICE, Arc::new(handle_offer) as Arc<Handler>);
-        Self(RwLock::new(handlers))
-    }
-}
 
 impl Layer {
     /// Sets the handler of this node's service `name`. Each call runs it in a new task. The hub owns the handler, so the
@@ -39,7 +31,7 @@ impl Layer {
     /// Calls a service of a node, which may be this one. The call is handled at most once, even if the hub is locked.
     ///
     /// # Errors
-    /// As for a call to a child: `NotFound` if the node is down or its link has a protocol below 5, and `Failed` if the
+    /// As for a call to a child: `NotFound` if the node is down or does not run the hub, and `Failed` if the
     /// node has no such service.
     pub async fn call_node(
         &self,

@@ -4,13 +4,14 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use process_hub_codec::IgnoredFields;
+use process_hub_codec::fields::Difference;
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::child::ChildError;
 use crate::codec::{self, Encoding};
+use crate::moment;
 
 /// The state that a child hands to its successor: any serde value, or raw bytes. At most [`State::MAX_LEN`] bytes
 /// encoded.
@@ -21,6 +22,10 @@ use crate::codec::{self, Encoding};
 #[derive(Clone)]
 pub struct State {
     bytes: Bytes,
+    /// Whether the value has a [`Moment`](crate::Moment), so that the successor needs the offset of its clock.
+    pub(crate) has_moments: bool,
+    /// How many microseconds this node's clock is ahead of the writer's.
+    clock_offset: i64,
     /// Only a received state has this.
     decoding: Option<Arc<Mutex<Decoding>>>,
 }
@@ -28,8 +33,10 @@ pub struct State {
 /// The outcome of a state in a callback. The callback's result does not show it, since an error is any text.
 #[derive(Default)]
 struct Decoding {
-    /// The ignored fields of the read that has skipped least. A callback may look at a part of the state first.
-    ignored: Option<IgnoredFields>,
+    /// The bytes that the fullest read has skipped. A callback may look at a part of the state first.
+    skipped: Option<usize>,
+    /// How the state differs from the type of that read.
+    difference: Difference,
 }
 
 impl PartialEq for State {
@@ -63,29 +70,35 @@ impl State {
     /// # Errors
     /// As [`State::of`].
     pub fn encoded<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<State, ChildError> {
-        Ok(State { bytes: codec::encode_state(value, encoding)?, decoding: None })
+        let (bytes, has_moments) = moment::detect(|| codec::encode_state(value, encoding));
+        Ok(State { bytes: bytes?, has_moments, clock_offset: 0, decoding: None })
     }
 
-    /// Uses these bytes as a state, without copying them.
+    /// Uses these bytes as a state, without copying them. No move converts a [`Moment`](crate::Moment) in them.
     ///
     /// # Errors
     /// When `bytes` is longer than [`State::MAX_LEN`].
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<State, ChildError> {
         let bytes = bytes.into();
         codec::check_state(bytes.len())?;
-        Ok(State { bytes, decoding: None })
+        Ok(State { bytes, has_moments: false, clock_offset: 0, decoding: None })
     }
 
-    /// Decodes the state.
+    /// Decodes the state, and converts each [`Moment`](crate::Moment) in it to this node's clock.
+    ///
+    /// If the state has a value in a field that `T` does not know, and also lacks a field that `T` writes, the move fails
+    /// after [`accept_handover`](crate::Child::accept_handover): see [`RETIRED_FIELDS`](crate::Child::RETIRED_FIELDS).
+    /// Of several reads, the one that skips least counts.
     ///
     /// # Errors
     /// When the state is not exactly one value of that type.
-    pub fn read<T: DeserializeOwned>(&self) -> Result<T, ChildError> {
-        let (value, ignored) = codec::decode_state_with_ignored(&self.bytes)?;
+    pub fn read<T: Serialize + DeserializeOwned>(&self) -> Result<T, ChildError> {
+        let (value, ignored) = moment::shift(self.clock_offset, || codec::decode_state_with_ignored(&self.bytes))?;
         if let Some(mut decoding) = self.decoding()
-            && decoding.ignored.as_ref().is_none_or(|before| ignored.bytes < before.bytes)
+            && decoding.skipped.is_none_or(|before| ignored.bytes < before)
         {
-            decoding.ignored = Some(ignored);
+            decoding.skipped = Some(ignored.bytes);
+            decoding.difference = Difference::of_state(&self.bytes, &value, &ignored);
         }
 
         Ok(value)
@@ -105,13 +118,15 @@ impl State {
 
     /// Wraps a state received from another copy. Its size has already been checked.
     pub(crate) fn received(bytes: Bytes) -> State {
-        State { bytes, decoding: Some(Arc::default()) }
+        State { bytes, has_moments: false, clock_offset: 0, decoding: Some(Arc::default()) }
     }
 
-    pub(crate) fn ignored_fields(&self) -> Vec<String> {
-        self.decoding()
-            .and_then(|decoding| Some(decoding.ignored.as_ref()?.names.clone()))
-            .unwrap_or_default()
+    pub(crate) fn with_clock_offset(self, clock_offset: i64) -> State {
+        State { clock_offset, ..self }
+    }
+
+    pub(crate) fn difference(&self) -> Difference {
+        self.decoding().map(|decoding| decoding.difference.clone()).unwrap_or_default()
     }
 
     fn decoding(&self) -> Option<MutexGuard<'_, Decoding>> {

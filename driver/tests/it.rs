@@ -5,7 +5,6 @@
 extern crate process_hub as driver;
 
 mod calls;
-mod compat;
 mod defects;
 mod handle;
 mod hooks;

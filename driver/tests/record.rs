@@ -272,23 +272,40 @@ fn small() -> Vec<u8> {
     file(0, &[Piece::Beginning(Box::new(beginning)), steps, Piece::Gap { first: 2, count: 5 }])
 }
 
-/// Every release that supports this format version must read the golden file. If the format changes, raise its version
-/// and update the file: `UPDATE_GOLDEN=1 cargo test -p process-hub-driver --test it record`.
+/// A change of the format needs a higher version, a reader of the old one, and a new fixture beside these.
 #[test]
 fn records_match_the_golden_file() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-driver.phrec");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, small()).unwrap();
+    let golden = include_bytes!("fixtures/small-1.4.phrec");
+    check_small(golden);
+
+    let segment = Segment::open(golden).unwrap();
+    let mut writer = SegmentWriter::begin(Vec::new(), segment.head()).unwrap();
+    let mut steps = Vec::new();
+    for item in segment.items() {
+        if let Recorded::Step(_, step) = item.unwrap() {
+            RecordedStep::open(step.now, &step.input, &mut steps).unwrap();
+            RecordedStep::close(step.effects, &mut steps);
+        }
     }
 
-    let golden = std::fs::read(path).unwrap();
-    check_small(&golden);
-    assert_eq!(golden, small(), "the same is written today");
+    writer.steps(0, 2, &steps).unwrap();
+    writer.gap(2, 5).unwrap();
+    assert_eq!(writer.into_inner(), golden, "the same is written today");
 }
 
 #[test]
-fn records_with_the_frozen_hash_replay() {
+fn a_small_record_replays() {
+    let record = small();
+    check_small(&record);
+
+    let (progress, error) = replay(&record).unwrap();
+    assert_eq!((progress.steps, error), (2, None));
+}
+
+#[test]
+fn records_of_format_1_3_are_read() {
     check_small(include_bytes!("fixtures/small.phrec"));
+    check_small(include_bytes!("fixtures/small-driver.phrec"));
 }
 
 fn check_small(golden: &[u8]) {
@@ -301,9 +318,6 @@ fn check_small(golden: &[u8]) {
     );
     assert_eq!((opened.now, tick.now, &tick.input), (Time(5), Time(9), &Input::Tick));
     assert_eq!(Segment::open(golden).unwrap().head().beginning.config.name.as_str(), "n1");
-
-    let (progress, error) = replay(golden).unwrap();
-    assert_eq!((progress.steps, error), (2, None));
 }
 
 #[test]
@@ -316,7 +330,7 @@ fn invalid_record_files_give_clear_errors() {
     let mut newer = good.clone();
     newer[8] = 2;
     let message = Segment::open(&newer).unwrap_err().to_string();
-    assert!(message.contains("format 2.3, this program reads 1.3"), "{message}");
+    assert!(message.contains("format 2.4, this program reads 1.3 to 1.4"), "{message}");
 
     for cut in 0..good.len() {
         match Segment::open(&good[..cut]) {

@@ -21,13 +21,14 @@ pub enum ErrorKind {
     UnknownKind,
     /// An id, key, message, reply or imported record is invalid, or does not fit the kind's types.
     Invalid,
-    /// The callback panicked, took too long, or made the state too large. The state is unchanged, and a repeat under
-    /// the same key gets this error again.
+    /// The callback panicked, took too long, or made the state too large. The state is unchanged and the call's key
+    /// stays unused, so a repeat runs the callback again.
     Failed,
     /// The child's record or state cannot be read. It stays as it is.
     Unreadable,
-    /// A later release has written the child's record or state. Or the caller's node and the child's node run different
-    /// releases, and one of them cannot read the other's message or reply.
+    /// A later release has written the child's record or state, or the turn would erase a stored field that the child's
+    /// node does not know: see [`RETIRED_FIELDS`](crate::Durable::RETIRED_FIELDS). Or the caller's node and the
+    /// child's node run different releases, and one of them cannot read the other's message or reply.
     Newer,
     /// The child's record is full. The text names the largest part.
     Full,
@@ -41,7 +42,7 @@ pub enum ErrorKind {
     OtherStore,
     /// The node was shut down, or has left the hub.
     Closed,
-    /// The key was used for another message: see [`DurableRef::call_strict`](crate::DurableRef::call_strict). This
+    /// The key was used for another message: see [`DurableRef::call_once`](crate::DurableRef::call_once). This
     /// message was not handled, but the first was, so the error counts as one that may have taken effect.
     KeyReused,
     /// Until the deadline, the hub was in [maintenance](crate::backup::Maintenance). Try again later.
@@ -55,6 +56,10 @@ pub enum ErrorKind {
 impl DurableError {
     pub(crate) fn new(kind: ErrorKind, text: impl ToString) -> Self {
         Self { kind, text: text.to_string(), perhaps: false }
+    }
+
+    pub(crate) fn failed_turn(cause: &str) -> Self {
+        Self::new(ErrorKind::Failed, format!("it has failed, and is unchanged: {cause}"))
     }
 
     pub(crate) fn unknown_kind(kind: &str, known: &[&str]) -> Self {

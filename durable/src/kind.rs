@@ -38,6 +38,14 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     /// versions, whose new fields it would erase. To add a field, raise `READS` in one release, then use the field and
     /// raise `VERSION` in the next.
     const READS: u32 = Self::VERSION;
+    /// The fields and variants that the kind has removed from its state and rows on purpose, by their written names and
+    /// at any depth.
+    ///
+    /// A turn that would erase any other stored value that this release does not read is refused with
+    /// [`ErrorKind::Newer`](crate::ErrorKind::Newer), unless that value is empty, zero or false. Keep a name for as long
+    /// as a sleeping child or a backup may have it. Without a new build, the label `retired:KIND.FIELD` on any node does
+    /// the same.
+    const RETIRED_FIELDS: &'static [&'static str] = &[];
     /// How long a child stays in memory after its last call.
     const IDLE: Duration = Duration::from_secs(120);
     /// How long a child remembers a call: a minute or more. A repeat after that may take effect again.
@@ -82,6 +90,10 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     #[doc(hidden)]
     #[expect(clippy::type_complexity, reason = "only the macro names this type")]
     const __ANSWERS: &'static [(&'static str, fn() -> &'static [layer::Signature])] = &[];
+
+    /// Shows the type of the kind's events, if the block of its macro has one.
+    #[doc(hidden)]
+    fn __show_event(_: &mut impl layer::MovedType) {}
 
     /// Handles one message. The caller gets the reply once the new state is stored. After a panic the state is as it
     /// was, and the caller gets an error.
@@ -171,12 +183,12 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
 
 /// Decodes a message, which a release with other parameters may have written.
 pub(crate) fn decode_message<D: Durable>(bytes: &[u8]) -> Result<D::Message, driver::CodecError> {
-    layer::decode_request(bytes, D::__MESSAGES)
+    layer::decode_request(bytes, D::__MESSAGES).map(|decoded| decoded.value)
 }
 
 /// Like [`decode_message`], for a query.
 pub(crate) fn decode_query<D: Durable>(bytes: &[u8]) -> Result<D::Query, driver::CodecError> {
-    layer::decode_request(bytes, D::__QUERIES)
+    layer::decode_request(bytes, D::__QUERIES).map(|decoded| decoded.value)
 }
 
 /// The fate of a parked message: see [`Durable::undelivered`].

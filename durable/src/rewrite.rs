@@ -1,15 +1,17 @@
 //! Finds the changes that a value suffers when a user's type reads it and writes it again.
 
+use std::fmt;
 use std::mem::discriminant;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use driver::layer::{self, Branch, Tree};
+use driver::layer::fields::{self, Difference};
+use driver::layer::{self, Branch, Signature, Tree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::kind::Durable;
-use crate::record::{brief, digest, encode_value};
+use crate::record::{digest, encode_value};
 use crate::wire::MAX_MESSAGE;
 
 /// Each trial decodes the whole value once more.
@@ -19,64 +21,90 @@ fn rewrite<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Bytes> {
     layer::decode::<T>(bytes).ok().map(|value| encode_value(&value))
 }
 
-/// Names a field or a variant in `stored` that the type does not know. `read` was decoded from `stored`.
-pub(crate) fn unknown_part<T: Serialize + DeserializeOwned>(stored: &[u8], read: &T) -> Option<String> {
-    find_unknown(stored, &encode_value(read), rewrite::<T>)
+/// A stored field or variant that this release does not read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Unknown {
+    /// "field" or "variant".
+    sort: &'static str,
+    pub(crate) name: String,
+    /// The map or log that has the value, or `None` for the state.
+    table: Option<&'static str>,
 }
 
-fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Bytes>) -> Option<String> {
-    // A hash map has another order each time, and must not cost two trees in each turn.
-    if stored == written || byte_counts(stored) == byte_counts(written) {
-        return None;
+impl Unknown {
+    pub(crate) fn in_table(self, table: &'static str) -> Self {
+        Self { table: Some(table), ..self }
+    }
+}
+
+impl fmt::Display for Unknown {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the {} {} of ", self.sort, fields::quoted(&self.name))?;
+        match self.table {
+            Some(table) => write!(f, "a row in `{table}`"),
+            None => f.write_str("its state"),
+        }
+    }
+}
+
+/// Decodes a stored value, with any conversion, and encodes the result.
+type Rewrite<'a> = &'a dyn Fn(&[u8]) -> Option<Bytes>;
+
+/// The parts of `stored` that are lost when `rewrite` turns it into `written`.
+pub(crate) fn unknown_parts(stored: &[u8], written: &[u8], is_converted: bool, rewrite: Rewrite<'_>) -> Vec<Unknown> {
+    // A hash map has another order each time, and must not cost a comparison in each turn.
+    if fields::are_alike(stored, written) {
+        return Vec::new();
     }
 
-    let tree = Tree::of(stored)?;
-    let mut tried = Vec::new();
-    let mut unknown = None;
-    tree.changes(Some(&Tree::of(written)?), &mut Vec::new(), &mut |path, part, counterpart| {
-        let (sort, name) = match (path.last(), part, counterpart) {
-            (Some(Branch::Key(Tree::Text(name))), _, None) if !part.is_blank() => ("field", name),
-            (_, Tree::Text(name), Some(Tree::Text(_))) => ("variant", name),
-            _ => return,
-        };
+    // A conversion may fall back on another type, and so accept a wrong value in a field that it does read.
+    let accepts = |trial: &[u8]| rewrite(trial).is_some_and(|again| !is_converted || digest(&again) == digest(written));
+    let fields = Difference::between(stored, written, &accepts).unknown;
+    let variants = unknown_variants(stored, written, rewrite);
 
-        if unknown.is_some() || tried.len() == MOST_TRIALS || tried.contains(&name) {
+    let of_sort = |sort| move |name| Unknown { sort, name, table: None };
+    let fields = fields.into_iter().map(of_sort("field"));
+    fields.chain(variants.into_iter().map(of_sort("variant"))).collect()
+}
+
+/// The variants that `#[serde(other)]` replaces.
+fn unknown_variants(stored: &[u8], written: &[u8], rewrite: Rewrite<'_>) -> Vec<String> {
+    let Some((tree, written_tree)) = Tree::of(stored).zip(Tree::of(written)) else { return Vec::new() };
+    let mut tried = Vec::new();
+    let mut unknown = Vec::new();
+    tree.changes(Some(&written_tree), &mut Vec::new(), &mut |path, part, counterpart| {
+        let (Tree::Text(name), Some(Tree::Text(_))) = (part, counterpart) else { return };
+        if tried.len() == MOST_TRIALS || tried.contains(&name) {
             return;
         }
-
         tried.push(name);
 
-        // An alias and an omitted default also change a value. The type reads those, and so notices a wrong value there.
-        let trial_at = |end: usize, wrong| {
-            catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(&path[..end], wrong))))
+        let trial = |path: &[Branch<'_>], wrong| {
+            catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(path, wrong))))
                 .ok()
                 .flatten()
         };
 
-        let trial = |wrong| trial_at(path.len(), wrong);
-        let is_ignored = trial(Tree::misfit()).is_some();
-        let takes_any_name = || trial(Tree::Text("\0".to_owned())).is_some_and(|it| digest(&it) == digest(written));
-        let is_unknown = if counterpart.is_none() {
-            is_ignored
-        } else {
-            !is_ignored && takes_any_name()
-        };
-
-        // The type knows a field that it writes and never reads, whatever that field holds.
-        if is_unknown && (path.len() < 2 || trial_at(path.len() - 1, Tree::misfit()).is_none()) {
-            unknown = Some(format!("the {sort} `{}`", brief(name)));
+        // An alias also changes a name, but no other name gives the same result. A field that the type writes and
+        // never reads takes even a misfit.
+        let takes_any_name = trial(path, Tree::Text("\0".to_owned())).is_some_and(|it| digest(&it) == digest(written));
+        if takes_any_name && trial(path, Tree::misfit()).is_none() {
+            unknown.push(name.clone());
         }
     });
 
     unknown
 }
 
-fn byte_counts(bytes: &[u8]) -> [u32; 256] {
-    let mut counts = [0; 256];
-    for byte in bytes {
-        counts[usize::from(*byte)] += 1;
-    }
-    counts
+/// The refusal of a turn that would erase these parts.
+pub(crate) fn would_erase(kind: &str, parts: &[Unknown]) -> String {
+    let names = Vec::from_iter(parts.iter().map(|part| part.name.as_str()));
+    let parts = Vec::from_iter(parts.iter().map(Unknown::to_string)).join(", and ");
+    format!(
+        "a turn would erase {parts}, which this release does not know: run a release that knows it, or give a renamed \
+         one `#[serde(alias)]`; {}",
+        layer::how_to_retire(kind, &names)
+    )
 }
 
 /// Why a child would not get the message or query that its caller has built.
@@ -125,12 +153,16 @@ fn changes_a_number(sent: &[u8], received: &[u8], rewrite: fn(&[u8]) -> Option<B
     is_changed
 }
 
-/// Encodes a message or a query of the kind `D`.
-pub(crate) fn encode_request<D: Durable, T: Serialize + DeserializeOwned>(request: &T) -> Result<Bytes, String> {
+/// Encodes a message or a query of the kind `D`, and marks the arguments that `signatures` require. A message that will
+/// be stored has no marks, because any later release must be able to take it.
+pub(crate) fn encode_request<D: Durable, T: Serialize + DeserializeOwned>(
+    request: &T,
+    signatures: &[Signature],
+) -> Result<Bytes, String> {
     if D::HAS_UNTAGGED_METHOD && Distortion::of(request) == Some(Distortion::OtherMethod) {
         return Err(Distortion::OtherMethod.to_string());
     }
-    layer::encode(request, MAX_MESSAGE).map_err(|error| error.to_string())
+    layer::encode_request(request, signatures, MAX_MESSAGE).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

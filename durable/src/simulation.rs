@@ -286,12 +286,8 @@ pub fn fuzz_record(bytes: &[u8]) {
     };
 
     for bytes in [bytes, &framed(1), &framed(2), &framed(3)] {
-        let Ok(mut record) = Record::decode(bytes) else { continue };
-        // Without a parked message this time has no meaning, so a lower format may drop it.
-        record.outbox.parked_since_ms = record.outbox.backlog().parked_since_ms.unwrap_or(0);
-        let written = record.encode(true);
-        assert!(written.len() <= record.size() || written[3] == 3);
-        assert_eq!(Record::decode(&written), Ok(record));
+        let Ok(record) = Record::decode(bytes) else { continue };
+        assert_eq!(Record::decode(&record.encode()), Ok(record));
     }
 
     if let Ok(item) = decode_value::<Item>(bytes) {
@@ -333,9 +329,13 @@ pub async fn fuzz_requests(hub: &Hub, id: &ChildId, bytes: &[u8]) -> usize {
         let answers = (send().await, send().await);
         assert!(answers.0.is_ok() && answers.1.is_ok(), "{request:?} gets {answers:?}");
 
-        if let (Ok(Answer::Done(first)), Ok(Answer::Done(second))) = answers {
-            assert!(first == second || request.op.key().is_none(), "{request:?} gets {first:?}, then {second:?}");
-            done += 1;
+        match answers {
+            (Ok(Answer::Done(first)), Ok(Answer::Done(second))) => {
+                assert!(first == second || request.op.key().is_none(), "{request:?} gets {first:?}, then {second:?}");
+                done += 1;
+            }
+            (Ok(Answer::Delivered(receipt)), _) if receipt.applied > 0 => done += 1,
+            _ => {}
         }
     }
 

@@ -92,7 +92,7 @@ impl<D: Durable> TestChild<D> {
     /// Runs [`Durable::handle`].
     #[track_caller]
     pub fn call(&mut self, message: D::Message) -> D::Reply {
-        decode(&self.turn(Work::Handle(or_panic(encode_request::<D, _>(&message)))))
+        decode(&self.turn(Work::Handle(or_panic(encode_request::<D, _>(&message, D::__MESSAGES)))))
     }
 
     /// Runs [`Durable::handle`] for a message from the child `id` of the kind `S`.
@@ -105,7 +105,7 @@ impl<D: Durable> TestChild<D> {
     /// Runs a query.
     #[track_caller]
     pub fn query(&self, query: D::Query) -> D::Reply {
-        decode(&self.run(Work::Query(or_panic(encode_request::<D, _>(&query)))).2)
+        decode(&self.run(Work::Query(or_panic(encode_request::<D, _>(&query, D::__QUERIES)))).2)
     }
 
     /// The stored state as a callback gets it, so after [`Durable::migrate_state`] if its version is older. `None` before

@@ -60,7 +60,7 @@ impl<D: Durable> Turn<D> {
     }
 
     /// The kind and the id of the child that has sent this message, or that was asked for this result. `None` for other
-    /// turns, and for a message from a node of protocol 4.
+    /// turns.
     #[must_use]
     pub fn sender(&self) -> Option<(&str, &ChildId)> {
         self.sender.as_ref().map(|sender| (sender.kind.as_str(), &sender.id))
@@ -69,8 +69,8 @@ impl<D: Durable> Turn<D> {
     /// The principal of the gateway's token that has made this call, or the one that a program has named with
     /// [`DurableRef::on_behalf_of`](crate::DurableRef::on_behalf_of). No part of an HTTP request can set it.
     ///
-    /// `None` if it is unknown: for an operator's call, a program's plain call, a call through a gateway of protocol 5,
-    /// a message from another child, a result and an alarm. So do not take `None` as a sign of a trusted caller.
+    /// `None` if it is unknown: for an operator's call, a program's plain call, a message from another child, a
+    /// result and an alarm. So do not take `None` as a sign of a trusted caller.
     #[must_use]
     pub fn principal(&self) -> Option<&str> {
         self.principal.as_deref()
@@ -212,7 +212,7 @@ impl<D: Durable> Turn<D> {
     fn post<R: Durable>(&mut self, id: &str, message: &R::Message) -> Result<(ChildId, Bytes), DurableError> {
         self.env.require_kind(R::KIND)?;
         let id = ChildId::new(id).map_err(invalid)?;
-        let message = encode_request::<R, _>(message).map_err(invalid)?;
+        let message = encode_request::<R, _>(message, &[]).map_err(invalid)?;
         self.orders
             .push(Order::Send { kind: R::KIND.into(), id: id.clone(), message: message.clone() });
         Ok((id, message))

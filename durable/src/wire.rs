@@ -29,24 +29,24 @@ pub(crate) struct Request {
     /// How much longer than `wait_ms` the caller keeps repeating the request.
     #[serde(default)]
     pub(crate) spare_ms: u32,
-    /// Whether to refuse a named key that was used for another message.
+    /// Set with each named key, because a host of the previous release refuses a reused key only then. Other hosts
+    /// always do.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_strict: bool,
     /// Whether a child that wakes for this request sleeps again at once, so that a pass over many children keeps none in
-    /// memory. A host of protocol 5 ignores it.
+    /// memory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_brief: bool,
-    /// Present for a named key. A host of protocol 5 ignores it.
+    /// Present for a named key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<Box<Origin>>,
-    /// The user on whose behalf a call is made. It is never stored. A host of protocol 5 ignores it.
+    /// The user on whose behalf a call is made. It is never stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) principal: Option<SmolStr>,
-    /// Whether a child without a state refuses the request. A host of protocol 5 ignores it.
+    /// Whether a child without a state refuses the request.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) must_exist: bool,
-    /// Present if `op` is a message from another child. A host of protocol 4 ignores it: it handles only `op`, and
-    /// answers with its outcome.
+    /// Present if `op` is a message from another child.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) batch: Option<Box<Batch>>,
     /// Present if `op` is a message from the inbox. Such a request never leaves its node.
@@ -64,12 +64,13 @@ pub(crate) struct Post {
 
 impl Request {
     pub(crate) fn new(id: ChildId, op: Op) -> Self {
+        let is_strict = matches!(op.key(), Some(CallKey::Named(_)));
         Self {
             id,
             op,
             wait_ms: 0,
             spare_ms: 0,
-            is_strict: false,
+            is_strict,
             is_brief: false,
             origin: None,
             principal: None,
@@ -106,9 +107,8 @@ pub(crate) struct Batch {
     pub(crate) more: Vec<(u64, Bytes)>,
     /// How long the receiver must remember that it has applied a message.
     pub(crate) keep_ms: u64,
-    /// Whether the sender can park a message. If not, the receiver never gives up on one.
+    /// Always set, like the next field: a receiver of the previous release drops a rejected message otherwise.
     pub(crate) may_park: bool,
-    /// Whether the sender distinguishes a rejection from other failures. A node of protocol 6 omits and ignores this.
     #[serde(default)]
     pub(crate) knows_rejections: bool,
     /// The sender.
@@ -137,12 +137,10 @@ pub(crate) struct Attempted {
     pub(crate) request: RequestId,
     pub(crate) attempt: AttemptId,
     pub(crate) result: Result<Bytes, ActivityError>,
-    /// Whether a failure is retried without a back-off, because the attempt's node is stopping. A host of protocol 5
-    /// ignores it.
+    /// Whether a failure is retried without a back-off, because the attempt's node is stopping.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) skips_pause: bool,
-    /// Whether a leave has interrupted the attempt, which may still take effect unless the error rules that out. Sent
-    /// only under the mark of protocol 6.
+    /// Whether a leave has interrupted the attempt, which may still take effect unless the error rules that out.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_interrupted: bool,
 }
@@ -209,18 +207,18 @@ pub(crate) enum Op {
     },
     /// Needs no key, since the pending activity shows whether it has this result already.
     Settle(Box<Attempted>),
-    /// Fails or removes a pending request. The reply is empty if there was none. A host of protocol 5 cannot read this.
+    /// Fails or removes a pending request. The reply is empty if there was none.
     Dismiss {
         key: CallKey,
         request: RequestId,
         fails: bool,
     },
-    /// Makes an alarm or a retry due now. The reply is empty if there was none. A host of protocol 5 cannot read this.
+    /// Makes an alarm or a retry due now. The reply is empty if there was none.
     Expedite {
         key: CallKey,
         work: Scheduled,
     },
-    /// One step of an erasure, with the names of the rows of keys that it erases. A host of protocol 5 cannot read this.
+    /// One step of an erasure, with the names of the rows of keys that it erases.
     Erase {
         key: CallKey,
         rows: Vec<Bytes>,

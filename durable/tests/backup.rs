@@ -60,7 +60,7 @@ impl Durable for Book {
     }
 }
 
-/// A store of an earlier release, which has no rows.
+/// A store that has no rows.
 pub(crate) struct Rowless(pub(crate) Sqlite);
 
 impl StateStore for Rowless {
@@ -207,7 +207,7 @@ async fn keys_fold_into_one_record_and_other_rows_are_refused_by_name() {
     assert_error(hub.durables().export("book", None).await, ErrorKind::Full, "book `b`: it has maps, logs");
     let archive = hub.durables().archive().unwrap();
     let plain = hub.durables().export("cart", None).await.unwrap();
-    assert_eq!(plain.records[0].1[..4], *b"PHD\x01");
+    assert_eq!(plain.records[0].1[..4], *b"PHD\x03");
 
     let (_node, rowless) = start(Rowless(file(&other))).await;
     rowless.ready().await.unwrap();

@@ -96,27 +96,18 @@ fn a_test_child_has_a_principal_once_the_test_sets_one() {
 
 #[tokio::test]
 async fn a_missing_child_is_neither_created_nor_revived() {
-    // Under protocol 5 the caller checks too.
-    for protocol in [5, 6] {
-        let node = Node::builder("n1")
-            .listen("127.0.0.1:0")
-            .max_protocol(protocol)
-            .start()
-            .await
-            .unwrap();
-        let hub = open(&node, Memory::default()).await;
-        let existing = book(&hub, "b").existing();
-        assert_error(existing.call_once("key", Visit::Sign).await, ErrorKind::NotFound, "does not exist");
-        assert_error(existing.query(()).await, ErrorKind::NotFound, "guestbook `b`: it does not exist");
-        assert_error(existing.delete().await, ErrorKind::NotFound, "does not exist");
-        assert!(hub.durables().info("guestbook", "b").await.unwrap().is_none());
+    let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
+    let hub = open(&node, Memory::default()).await;
+    let existing = book(&hub, "b").existing();
+    assert_error(existing.call_once("key", Visit::Sign).await, ErrorKind::NotFound, "does not exist");
+    assert_error(existing.query(()).await, ErrorKind::NotFound, "guestbook `b`: it does not exist");
+    assert_error(existing.delete().await, ErrorKind::NotFound, "does not exist");
+    assert!(hub.durables().info("guestbook", "b").await.unwrap().is_none());
 
-        book(&hub, "b").call(Visit::Sign).await.unwrap();
-        existing.call_once("key", Visit::Sign).await.unwrap();
-        for _ in 0..2 {
-            existing.call_once("burn", Visit::Burn).await.unwrap();
-        }
-        assert_error(existing.call_once("later", Visit::Sign).await, ErrorKind::NotFound, "does not exist");
-        node.shutdown().await;
+    book(&hub, "b").call(Visit::Sign).await.unwrap();
+    existing.call_once("key", Visit::Sign).await.unwrap();
+    for _ in 0..2 {
+        existing.call_once("burn", Visit::Burn).await.unwrap();
     }
+    assert_error(existing.call_once("later", Visit::Sign).await, ErrorKind::NotFound, "does not exist");
 }

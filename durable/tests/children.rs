@@ -115,18 +115,23 @@ async fn a_node_gets_at_most_a_quarter_more_shards_than_its_share() {
 }
 
 #[tokio::test]
-async fn a_failed_call_changes_nothing_and_fails_again_under_its_key() {
+async fn a_failed_call_changes_nothing_and_leaves_its_key_unused() {
     let dir = tempdir().unwrap();
     let (node, hub) = start(file(&dir)).await;
     let cart = cart(&hub, "c");
     cart.ask(add("tea")).await.unwrap();
     assert_error(cart.ask_once("k", add("bomb")).await, ErrorKind::Failed, "panicked: on purpose");
-    assert_error(cart.ask_once("k", add("jam")).await, ErrorKind::Failed, "panicked: on purpose");
+    assert_error(cart.ask_once("k", add("huge")).await, ErrorKind::Failed, "the limit is 1048576");
     assert_error(cart.ask(add("huge")).await, ErrorKind::Failed, "the limit is 1048576");
     assert_error(cart.ask(add(&"x".repeat(1 << 19))).await, ErrorKind::Invalid, "make it smaller");
     assert_error(cart.ask_once("", add("jam")).await, ErrorKind::Invalid, "give one of 1 to 256");
     assert!(matches!(cart.query_cached(Question::Items(Items)).await, Ok(Answer::Items(items)) if items == ["tea"]));
     assert_eq!(node.stats().children_panicked, 1);
+
+    cart.ask_once("k", add("jam")).await.unwrap();
+    cart.ask_once("k", add("jam")).await.unwrap();
+    assert_error(cart.ask_once("k", add("bomb")).await, ErrorKind::KeyReused, "used for another message");
+    assert!(matches!(cart.query(Question::Items(Items)).await, Ok(Answer::Items(items)) if items == ["tea", "jam"]));
 }
 
 #[tokio::test]

@@ -146,10 +146,6 @@ async fn maps_and_logs_are_listed_with_their_keys() {
 
     let dir = tempdir().unwrap();
     let (_node, hub) = start(&dir).await;
-    // The head remembers the type of a map's keys only under protocol 6, which an erasure needs too.
-    let mut erasure = Erasure::under("none:");
-    erasure.confirmed = true;
-    until("the hub has protocol 6", async || hub.durables().erase("diary", &erasure).await.is_ok()).await;
     diary(&hub, "d").call(("tea".into(), 0)).await.unwrap();
     let log = json!({"log": "lines", "number": 1, "value": "tea", "version": 0});
     let map = json!({"map": "pages", "key": -7, "value": "tea", "version": 0});

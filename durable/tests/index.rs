@@ -187,7 +187,6 @@ pub(crate) async fn follows_imports_and_a_move<S: StateStore>(target: impl Fn() 
     let pause = hub.durables().begin_maintenance(Maintenance::Backup).await.unwrap();
     let whole = hub.durables().archive().unwrap().export("order", None).await.unwrap().records;
     let plain = hub.durables().export("order", None).await.unwrap().records;
-    assert_eq!(plain[0].1[..4], *b"PHD\x01");
     let moved = Archive::open(target(), &pause.origin, &pause.kinds).await.unwrap();
     moved.import("order", &whole, true).await.unwrap();
     moved.finish_move().await.unwrap();

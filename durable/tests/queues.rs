@@ -110,7 +110,8 @@ struct Works {
 }
 
 impl Works {
-    async fn on(node: NodeHandle, store: impl StateStore) -> Self {
+    async fn open(store: impl StateStore) -> Self {
+        let node = node("n1", None).await;
         let is_mended = Arc::new(AtomicBool::new(false));
         let hub = shop(&node, store)
             .resource(is_mended.clone())
@@ -121,10 +122,6 @@ impl Works {
 
         hub.ready().await.unwrap();
         Self { node, hub, is_mended }
-    }
-
-    async fn open(store: impl StateStore) -> Self {
-        Self::on(node("n1", None).await, store).await
     }
 
     async fn call(&self, task: Task) {
@@ -207,18 +204,13 @@ async fn an_operator_reaches_spilled_queues_and_a_backup_takes_them_to_any_store
 }
 
 #[tokio::test]
-async fn the_queues_in_a_store_and_a_backup_of_protocol_5_open_whole() {
+async fn the_queues_in_a_stored_head_and_its_backup_spill_whole() {
     let dirs = [(); 2].map(|()| tempdir().unwrap());
-    let old = process_hub_tcp::Node::builder("n1")
-        .listen("127.0.0.1:0")
-        .max_protocol(5)
-        .start()
-        .await
-        .unwrap();
-    let old = Works::on(old, file(&dirs[0])).await;
+    let old = Works::open(Rowless(file(&dirs[0]))).await;
     old.fill().await;
-    assert!(old.info("w").await.bytes > 80_000, "a node of protocol 5 could not read spilled queues");
-    let records = old.backup().await;
+    assert!(old.info("w").await.bytes > 80_000, "without rows, the queues stay in the head");
+    let archive = old.hub.durables().archive().unwrap();
+    let records = archive.export("worker", None).await.unwrap().records;
     old.node.shutdown().await;
 
     let opened = Works::open(file(&dirs[0])).await;
@@ -229,7 +221,7 @@ async fn the_queues_in_a_store_and_a_backup_of_protocol_5_open_whole() {
     }
     futures_util::future::join_all([&opened, &restored].map(|works| works.assert_whole(10, 310))).await;
 
-    // A build of protocol 5 has written these bytes.
+    // These stored requests lack all optional fields.
     let record = Bytes::from_static(include_bytes!("data/record-3-pending.bin"));
     opened
         .hub

@@ -172,7 +172,7 @@ async fn rejected_credits_are_parked_and_take_effect_once() {
 }
 
 #[tokio::test]
-async fn a_dropped_rejection_and_a_reused_key_are_findings() {
+async fn a_dropped_rejection_is_a_finding_and_a_message_uses_up_its_key() {
     let dir = tempdir().unwrap();
     let (_node, hub, bob) = start::<false>(file(&dir)).await;
     hub.ready().await.unwrap();
@@ -185,10 +185,9 @@ async fn a_dropped_rejection_and_a_reused_key_are_findings() {
     assert_eq!(hub.durables().inbox_backlog().await.unwrap()[0].parked, 100_000);
     assert!(finds(&hub, "messages_dropped"));
 
-    for (amount, is_reused) in [(-1, false), (-2, true)] {
-        bob.call_once("fee", Change::Fee(amount)).await.unwrap().unwrap();
-        assert_eq!(finds(&hub, "key_reused"), is_reused);
-    }
+    bob.call_once("fee", Change::Fee(-1)).await.unwrap().unwrap();
+    let reused = bob.call_once("fee", Change::Fee(-2)).await.unwrap_err();
+    assert_eq!(reused.kind(), process_hub_durable::ErrorKind::KeyReused);
 }
 
 /// Lists its messages. Each release has another type of message.

@@ -220,18 +220,17 @@ async fn keys_move_to_rows_and_are_still_found() {
 }
 
 #[tokio::test]
-async fn a_strict_call_refuses_a_key_of_another_message() {
+async fn a_key_of_another_message_is_refused() {
     let dir = tempdir().unwrap();
     let (_node, _, hall) = hall::<0>(&dir).await;
     let seats = |last| book([("a", 1), ("b", 2), ("c", 3), ("d", 4), ("e", last)]);
     for round in 0..40 {
-        hall.call_strict("first", seats(5)).await.unwrap();
-        assert_error(hall.call_strict("first", seats(6)).await, ErrorKind::KeyReused, "another message");
-        hall.call_strict(&format!("pushes the first key out {round}"), Change::Trim(0))
+        hall.call_once("first", seats(5)).await.unwrap();
+        assert_error(hall.call_once("first", seats(6)).await, ErrorKind::KeyReused, "another message");
+        hall.call_once(&format!("pushes the first key out {round}"), Change::Trim(0))
             .await
             .unwrap();
     }
 
-    hall.call_once("first", seats(6)).await.unwrap();
     assert_eq!(hall.query(Question::Seats(vec!["e".into()])).await.unwrap(), "[Some(5)]");
 }

@@ -74,7 +74,7 @@ mod gateway {
         config.join = join.iter().map(Into::into).collect();
 
         let mut hub = HubConfig::new(HubId::new("devices")?);
-        hub.set("migration", "hot:handover")?;
+        hub.set("migration", "hot")?;
         hub.set("partition", "majority:3")?;
 
         let secret = fs::read_to_string(format!("{dir}/cookie"))?;

@@ -73,7 +73,7 @@ fn main() -> Result<(), BoxError> {
     config.join = join.iter().map(Into::into).collect();
 
     let mut hub = HubConfig::new(HubId::new("demo")?);
-    hub.set("migration", "hot:handover")?;
+    hub.set("migration", "hot")?;
     hub.set("partition", "majority:3")?;
 
     let secret = fs::read_to_string(format!("{dir}/cookie"))?;

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::limits;
-use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent, SendOptions};
+use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::links::{Links, Socket};
 use process_hub_core::metadata::MetadataChange;
@@ -17,6 +17,7 @@ use process_hub_core::request::{CallError, StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
 
+use crate::messages::{reply_after_leave, waiting_for_room};
 use crate::overload::refusal;
 use crate::resend::Resends;
 use crate::slice::{Slice, Turn};
@@ -45,8 +46,8 @@ pub struct Embedded<C> {
     refused: Vec<Effect>,
     effects: Effects,
     requests: u64,
-    /// The user's open calls. The core limits their number.
-    calls: BTreeMap<RequestId, ChildId>,
+    /// The user's open calls and casts, each with its reply if the node leaves first. The core limits their number.
+    calls: BTreeMap<RequestId, Reply>,
     resends: Resends,
     termination: Option<Termination>,
     pumped_at: Option<Time>,
@@ -87,7 +88,6 @@ impl<C> Embedded<C> {
 
     fn unopened(setup: &mut Setup) -> Result<Self, EmbedError> {
         setup.options.reports_room = true;
-        setup.options.confirms_serving = true;
         setup.options.accounting.answers_abandon = true;
         let (node, links) = setup.node_and_links()?;
         Ok(Self {
@@ -188,15 +188,17 @@ impl<C> Embedded<C> {
         Ok(rest)
     }
 
-    /// Notes the answered calls. Once the node has left, fails the others: no member will answer them any more.
+    /// Notes the answered calls and casts. Once the node has left, fails the others: no member will answer them any more.
     fn end_calls(&mut self, rest: &mut Vec<Effect>) {
         rest.retain(|effect| match effect {
-            Effect::Reply { id, reply: Reply::Call(_) } => self.calls.remove(id).is_some() || self.left_at.is_none(),
+            Effect::Reply { id, reply: Reply::Call(_) | Reply::Cast(_) } => {
+                self.calls.remove(id).is_some() || self.left_at.is_none()
+            }
             _ => true,
         });
 
         if self.left_at.is_some() {
-            let gone = |(id, child)| Effect::Reply { id, reply: Reply::Call(Err(CallError::Gone(child))) };
+            let gone = |(id, reply)| Effect::Reply { id, reply };
             rest.extend(core::mem::take(&mut self.calls).into_iter().map(gone));
         }
     }
@@ -318,19 +320,17 @@ impl<C> Embedded<C> {
     }
 
     /// Makes a request. A later pump returns exactly one [`Effect::Reply`] with this id. Once the node has left,
-    /// its open calls fail with [`CallError::Gone`], and other requests may stay unanswered until their deadlines.
+    /// its open calls and casts fail with [`CallError::Gone`], and other requests may stay unanswered until their deadlines.
+    ///
+    /// A [`Request::Cast`] waits up to 5 s for room in the child's mailbox, and then fails with `Overloaded`. For another
+    /// timeout, or for `SendOptions::cast_or_drop`, use a [`Request::Send`].
     ///
     /// A timeout begins when a pump passes the request to the node. While 65,536 requests wait for that, further
     /// messages, starts and stops fail with `Overloaded`.
     pub fn request(&mut self, request: Request) -> RequestId {
         let id = self.next_id();
-        if let Request::Call { to, .. }
-        | Request::TracedCall { to, .. }
-        | Request::Send { to, options: SendOptions { is_call: true, .. }, .. } = &request
-        {
-            let (Target::Child(child) | Target::Pid(child, _)) = to;
-            self.calls.insert(id, child.clone());
-        }
+        let request = waiting_for_room(request);
+        self.calls.extend(reply_after_leave(&request).map(|reply| (id, reply)));
 
         let waiting = self.inputs.len();
         if waiting >= limits::OPEN_REQUESTS
@@ -374,7 +374,7 @@ impl<C> Embedded<C> {
     /// [`CallError::Failed`] with the reason. A child that does not come up in time gives [`CallError::NotFound`].
     pub fn call_or_start(&mut self, spec: ChildSpec, message: impl Into<Bytes>, timeout: Duration) -> RequestId {
         let id = self.request(Request::GetOrStart { hub: self.hub.clone(), spec: spec.clone(), timeout });
-        self.calls.insert(id, spec.id.clone());
+        self.calls.insert(id, Reply::Call(Err(CallError::Gone(spec.id.clone()))));
         match self.refused.last_mut() {
             Some(Effect::Reply { id: last, reply }) if *last == id => {
                 *reply = Reply::Call(Err(CallError::Overloaded(spec.id)));

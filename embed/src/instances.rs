@@ -9,7 +9,7 @@ use core::time::Duration;
 
 use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::{
-    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace,
+    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, Queued, Reply, StateUse, Trace,
 };
 use process_hub_core::host::idle;
 use process_hub_core::host::room::{RoomWait, Usage};
@@ -30,9 +30,8 @@ pub(crate) type Key = (HubId, u64);
 ///
 /// In each turn of its loop, the driver passes every effect to [`apply`](Self::apply), calls [`run`](Self::run), and
 /// passes each [`next_input`](Self::next_input) to the node, ahead of all other inputs. Open the hub with
-/// [`reports_room`](process_hub_core::config::HubOptions::reports_room), so that a move overflows no mailbox, and
-/// with [`confirms_serving`](process_hub_core::config::HubOptions::confirms_serving), so that a failed move costs no
-/// state. The children's watches use request ids from `u64::MAX` downwards.
+/// [`reports_room`](process_hub_core::config::HubOptions::reports_room), so that a move overflows no mailbox.
+/// The children's watches use request ids from `u64::MAX` downwards.
 #[derive(Debug)]
 pub struct Instances<C> {
     all: BTreeMap<Key, Running<C>>,
@@ -63,9 +62,7 @@ struct Running<C> {
     child: C,
     /// False for a standby, and for a frozen instance.
     serves: bool,
-    /// Whether the child has begun to serve, and awaits the node's `Serve`.
-    has_begun: bool,
-    mailbox: VecDeque<QueuedMessage>,
+    mailbox: VecDeque<Queued>,
     /// Whether the instance is in `ready` or `busy`.
     is_scheduled: bool,
     /// How often the idle timer has fired since the last message.
@@ -112,7 +109,7 @@ fn text(error: BoxError) -> SmolStr {
 
 impl<C> Instances<C> {
     /// No instances yet. Each will have a mailbox for `capacity` messages. A full mailbox refuses calls, and drops
-    /// casts with a warning.
+    /// the casts that do not wait for room, with a warning.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
         Self {
@@ -145,7 +142,6 @@ impl<C> Instances<C> {
                 running.instance.token = token;
 
                 let result = children.try_serve(&mut running.child, &running.instance).map_err(text);
-                running.has_begun = result.is_ok();
                 self.report(key, ChildEvent::ServingBegun { result });
             }
             Effect::Serve { hub, sequence, token, .. } => {
@@ -153,11 +149,6 @@ impl<C> Instances<C> {
                 let running = self.all.get_mut(&key)?;
                 running.instance.token = token;
                 running.serves = true;
-
-                // Without `confirms_serving`, this effect comes alone.
-                if !mem::take(&mut running.has_begun) {
-                    children.serve(&mut running.child, &running.instance);
-                }
                 self.report_watches(children, &key);
                 self.schedule(key);
             }
@@ -181,7 +172,7 @@ impl<C> Instances<C> {
                 self.watches.change(&key, watch_changes(children, &mut running.child), false);
 
                 let state = children.save(&mut running.child).map(Into::into).map_err(text);
-                let event = ChildEvent::state(attempt, state, mem::take(&mut running.mailbox).into());
+                let event = ChildEvent::State { attempt, state, queued: mem::take(&mut running.mailbox).into() };
                 let mut belongings = Belongings::default();
                 belongings.watches = self.watches.pack(node, &key);
 
@@ -232,7 +223,7 @@ impl<C> Instances<C> {
             }
             Effect::Trace(trace) => self.trace = Some(trace),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
-                let message = QueuedMessage::new(call, payload, self.trace.take());
+                let message = Queued::new(call, payload, self.trace.take());
                 self.deliver(children, (hub, sequence), message);
             }
             Effect::SampleLoad { hub } => {
@@ -371,7 +362,7 @@ impl<C> Instances<C> {
         self.watches.watcher_ended(&key);
 
         if !mailbox.is_empty() {
-            self.report(key.clone(), ChildEvent::unhandled(mailbox.into()));
+            self.report(key.clone(), ChildEvent::Unhandled { queued: mailbox.into() });
         }
         self.report(key, ChildEvent::Exited { reason });
         Some(child)
@@ -413,7 +404,6 @@ impl<C> Instances<C> {
             instance,
             child,
             serves: !standby,
-            has_begun: false,
             mailbox: VecDeque::new(),
             is_scheduled: false,
             idle_checks: 0,
@@ -462,7 +452,7 @@ impl<C> Instances<C> {
         }
     }
 
-    fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: QueuedMessage) {
+    fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: Queued) {
         let Some(running) = self.all.get_mut(&key) else { return self.return_undeliverable(key, message) };
         let capacity = children.mailbox_capacity(&running.child).unwrap_or(self.capacity);
         let usage = Usage { queued: running.mailbox.len(), capacity };
@@ -487,14 +477,14 @@ impl<C> Instances<C> {
     }
 
     /// Returns a message for a node's service, or for an instance whose exit the node has yet to learn of.
-    fn return_undeliverable(&mut self, (hub, sequence): Key, message: QueuedMessage) {
+    fn return_undeliverable(&mut self, (hub, sequence): Key, message: Queued) {
         let is_its_exit = |input: &Input| match input {
             Input::Child { hub: of, sequence: its, event: ChildEvent::Exited { .. } } => (of, *its) == (&hub, sequence),
             _ => false,
         };
         if let Some(at) = self.inputs.iter().position(is_its_exit) {
             self.inputs
-                .insert(at, Input::Child { hub, sequence, event: ChildEvent::unhandled([message].into()) });
+                .insert(at, Input::Child { hub, sequence, event: ChildEvent::Unhandled { queued: [message].into() } });
         } else if let (Pid::SERVICES, Some(call)) = (sequence, message.call) {
             let reply = Err(SmolStr::new_static("the node has no such service: it is embedded in another program"));
             self.report((hub, sequence), ChildEvent::Replied { call, reply });
@@ -527,7 +517,7 @@ impl<C> Instances<C> {
         for ((_, sequence), running) in self.all.range_mut((hub.clone(), 0)..=(hub.clone(), u64::MAX)) {
             running.serves = false;
             if !running.mailbox.is_empty() {
-                let event = ChildEvent::unhandled(mem::take(&mut running.mailbox).into());
+                let event = ChildEvent::Unhandled { queued: mem::take(&mut running.mailbox).into() };
                 self.inputs
                     .push_back(Input::Child { hub: hub.clone(), sequence: *sequence, event });
             }

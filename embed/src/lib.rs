@@ -49,7 +49,7 @@
 //!     let mut config = NodeConfig::new(NodeId::new(name)?, addr);
 //!     config.join = join.iter().map(Into::into).collect();
 //!     let mut hub = HubConfig::new(HubId::new("game")?);
-//!     hub.set("migration", "hot:handover")?;
+//!     hub.set("migration", "hot")?;
 //!     hub.set("partition", "majority:3")?;
 //!     let setup = Setup::new(config, hub, Cookie::new(std::env::var("GAME_COOKIE")?)?)?;
 //!     let (mut node, mut tcp) = (Embedded::new(setup, Dir::open(name)?)?, Tcp::bind(addr)?);
@@ -75,8 +75,9 @@
 //! }
 //! ```
 //!
-//! Give all three the same secret in `GAME_COOKIE`. A new cluster needs all three servers, and serves after about 9 s.
-//! From then on any two will do, also after a stop of all: they then wait 10 s for the third.
+//! Give all three the same secret in `GAME_COOKIE`; on one machine, `user_cookie()` can take its place. A new cluster
+//! needs all three servers, and serves after about 9 s. From then on any two will do, also after a stop of all: they then
+//! wait 10 s for the third.
 //!
 //! The guide is `docs/core/embedding.md`, in the project's source.
 //!
@@ -106,6 +107,7 @@ mod embedded;
 mod error;
 mod files;
 mod instances;
+mod messages;
 #[cfg(feature = "std")]
 mod os;
 mod overload;
@@ -130,7 +132,7 @@ pub use os::tls::credentials;
 #[cfg(feature = "tls")]
 pub use os::tls::{Identity, IdentityError, Tls, TlsError, TlsFiles};
 #[cfg(feature = "std")]
-pub use os::{Dir, Tcp};
+pub use os::{Dir, Tcp, user_cookie};
 pub use setup::Setup;
 pub use sockets::{SocketEvent, Sockets};
 pub use watches::WatchChanges;

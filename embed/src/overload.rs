@@ -7,14 +7,10 @@ use process_hub_core::request::{CallError, GetOrStartError, StartError, StopErro
 /// an operator's command must reach an overloaded node too.
 pub(crate) fn refusal(request: &Request, waiting: usize) -> Option<Reply> {
     Some(match request {
-        Request::Call { to, .. }
-        | Request::TracedCall { to, .. }
-        | Request::Send { to, options: SendOptions { is_call: true, .. }, .. } => {
+        Request::Call { to, .. } | Request::Send { to, options: SendOptions { is_call: true, .. }, .. } => {
             Reply::Call(Err(CallError::Overloaded(to.id().clone())))
         }
-        Request::Cast { to, .. } | Request::TracedCast { to, .. } | Request::Send { to, .. } => {
-            Reply::Cast(Err(CallError::Overloaded(to.id().clone())))
-        }
+        Request::Cast { to, .. } | Request::Send { to, .. } => Reply::Cast(Err(CallError::Overloaded(to.id().clone()))),
         Request::GetOrStart { .. } => Reply::GetOrStart(Err(GetOrStartError::Overloaded(waiting))),
         Request::Start { .. } => Reply::Start(Err(StartError::Overloaded(waiting))),
         Request::Stop { .. } => Reply::Stop(Err(StopError::Overloaded(waiting))),

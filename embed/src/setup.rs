@@ -21,7 +21,7 @@ pub struct Setup {
     pub options: HubOptions,
     /// The cluster's name. Default `default`, as for the program `process-hub`.
     pub cluster: String,
-    /// The cluster's secret.
+    /// The cluster's secret. With the feature `std`, `user_cookie` returns the default of typed nodes and the program.
     pub cookie: Cookie,
     /// How many messages may wait for one child. Default 1,024.
     pub mailbox_capacity: usize,

@@ -14,9 +14,7 @@ use process_hub_core::config::{
 };
 use process_hub_core::driver::testing::Draw;
 use process_hub_core::id::HubId;
-use process_hub_simtests::decisions::{
-    Act, ClockSetup, Decision, Decisions, Declared, Drivers, Operation, Restarts, Setup,
-};
+use process_hub_simtests::decisions::{Act, ClockSetup, Decision, Decisions, Declared, Operation, Restarts, Setup};
 use process_hub_simtests::{Report, replay};
 use serde_json::json;
 
@@ -149,7 +147,6 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
         steered: seed % 10 == 9,
         relays: false,
         two_releases: seed % 4 == 1,
-        drivers: if seed % 3 == 2 { Drivers::Mixed } else { Drivers::Confirming },
         neighbour: seed % 7 == 6,
         seeds: usize::from(seed % 17 == 16),
         window: (seed % 11 == 10).then_some(4 << 10),
@@ -188,7 +185,8 @@ fn strategies(draw: &mut Draw<'_>) -> HubConfig {
         child_migration_timeout: span(800),
         retention: span(400),
     };
-    hub.migration = draw.one(&[hot(true), cold, hot(false), Migration::cold_swap(), Migration::Autonomous]);
+    hub.migration =
+        draw.one(&[hot(true), cold, hot(false), Migration::cold_swap().without_handover(), Migration::Autonomous]);
 
     let passive = Model::ActivePassive;
     let standby = Redundancy::Replication { factor: Factor::Copies(2), model: passive, signal: Signal::All };

@@ -18,7 +18,6 @@ pub mod quorum;
 pub mod random_input;
 pub mod registry_merge;
 pub mod ring;
-pub mod upgrade;
 pub mod wire_decode;
 
 #[cfg(feature = "embed")]

@@ -94,9 +94,9 @@ impl Pair {
     /// Starts the child on one node, and requests its move to the other.
     pub fn new(strategy: u8) -> Self {
         let migration = match strategy % STRATEGIES {
-            0 => Migration::cold_swap(),
+            0 => Migration::cold_swap().without_handover(),
             1 => Migration::cold_swap().with_handover(),
-            2 => Migration::hot_swap(),
+            2 => Migration::hot_swap().without_handover(),
             3 => Migration::hot_swap().with_handover(),
             _ => Migration::Autonomous,
         };
@@ -140,6 +140,10 @@ impl Pair {
         pair.hosts[here].ask(Request::Steer { hub: hub(), act });
         pair.collect();
         pair
+    }
+
+    pub fn host(&self, at: usize) -> &Host {
+        &self.hosts[at]
     }
 
     /// Whether a message is in transit or an instance has yet to answer.

@@ -5,7 +5,7 @@
 
 use driver::core::config::NodeConfig;
 use driver::core::id::{Boot, NodeId};
-use driver::core::wire::record::Beginning;
+use driver::core::wire::record::{self, Beginning};
 use driver::record::{Head, Replay, Segment, SegmentWriter};
 
 /// Checks one fuzz input. If the first byte is odd, the rest is wrapped in a block with a valid checksum. Otherwise the
@@ -21,7 +21,12 @@ pub fn run(bytes: &[u8]) {
     let head = Head { program: String::new(), segment: 0, first: 0, beginning };
     let mut writer = SegmentWriter::begin(Vec::new(), &head).expect("room in memory");
     writer.steps(0, u32::from(*sort), rest).expect("room in memory");
-    read(&writer.into_inner());
+    let mut file = writer.into_inner();
+    for version in record::VERSIONS {
+        // The preamble ends with the version of the steps, and has no checksum.
+        file[10..12].copy_from_slice(&version.to_le_bytes());
+        read(&file);
+    }
 }
 
 fn read(bytes: &[u8]) {

@@ -21,6 +21,16 @@ enum Tree {
     Array(Vec<u8>),
 }
 
+/// Reads nearly any map, so that the input reaches the search for unknown fields.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Sparse {
+    #[serde(alias = "a")]
+    items: Vec<Sparse>,
+    #[serde(rename = "b", skip_serializing_if = "Option::is_none")]
+    link: Option<Box<Sparse>>,
+}
+
 const PARAMETERS: &[Parameter] = &[Parameter::of::<Vec<u8>>("text"), Parameter::of::<Option<Tree>>("flag")];
 
 /// Lets each layout of arguments read the bytes, as those of `start` and as a message.
@@ -39,6 +49,7 @@ fn read_as_arguments(bytes: &[u8]) {
 pub fn run(bytes: &[u8]) {
     read_as_arguments(bytes);
     let _ = decode_state::<serde_json::Value>(bytes);
+    let _ = decode_state::<Sparse>(bytes);
     let Ok(tree) = decode_state::<Tree>(bytes) else { return };
 
     // Compare values by their encoded bytes, because a NaN is not equal to itself.

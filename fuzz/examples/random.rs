@@ -42,7 +42,7 @@ macro_rules! targets {
 
 targets! {
     config_text core_sequence frame_codec handshake hostile_peer migration_fsm names quorum registry_merge ring
-    upgrade wire_decode;
+    wire_decode;
     embedded;
     cert_identity core_cluster cron_text datagrams decisions_load durable_export durable_operations durable_record hooks
     file_values id_list persist_load saved_load trace_load values

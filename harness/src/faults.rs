@@ -90,7 +90,8 @@ pub enum Fault {
     NodeLoss,
     /// A child's call to another child fails, up to six times in a row. A call that was handled fails with `Timeout` or
     /// `Gone`. Any other call fails with one of those, with `Overloaded`, under a quorum with `Locked`, or with
-    /// `NotFound` while the caller's node may not know the child. A plain cast is lost.
+    /// `NotFound` while the caller's node may not know the child. A cast gets the same errors, but waits on
+    /// after `Overloaded`. A message of `cast_or_drop` is lost.
     FailedCall,
     /// One instance fails after its next callback, as with `ctx.fail`.
     InstanceFailure,

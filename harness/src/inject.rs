@@ -421,7 +421,7 @@ impl Injection<'_> {
             return hubs.into_iter().find(|hub| hub.id() == id);
         }
 
-        let hands_over = |hub: &Hub| hub.config().migration.hands_over();
+        let hands_over = |hub: &Hub| hub.config().hands_over();
         if self.fault.family == Fault::AbortedMove && hubs.iter().any(hands_over) {
             hubs.retain(hands_over);
         }

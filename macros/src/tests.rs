@@ -16,9 +16,10 @@ fn items(file: &str) -> Vec<Item> {
 #[test]
 fn every_optional_item_of_the_traits_can_be_overridden() {
     for (sort, file) in [(MacroKind::Child, "driver/src/child.rs"), (MacroKind::Durable, "durable/src/kind.rs")] {
-        let members = items(file)
-            .into_iter()
-            .flat_map(|it| if let Item::Trait(it) = it { it.items } else { vec![] });
+        let members = items(file).into_iter().flat_map(|item| match item {
+            Item::Trait(it) if it.ident == "Child" || it.ident == "Durable" => it.items,
+            _ => vec![],
+        });
         let optional = members.filter_map(|member| match member {
             TraitItem::Const(constant) => constant.default.map(|_| constant.ident.to_string()),
             TraitItem::Fn(function) => function.default.map(|_| function.sig.ident.to_string()),

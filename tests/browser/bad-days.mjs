@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 import { startNode } from './nodes.mjs';
 import { open, shows } from './page.mjs';
-import { built, freePort, listen, root, until } from './support.mjs';
+import { TOKEN, built, freePort, listen, root, until } from './support.mjs';
 
 /** How soon the cause must be named, in milliseconds after the first failed call or, if none fails, after the fault. */
 const PROMISE = 15_000;
@@ -95,7 +95,8 @@ test('the database’s bad days', async (t) => {
   });
   const metric = (/** @type {RegExp} */ wanted) => until('the metric agrees', async () => {
     await sleep(1_000);
-    const texts = await Promise.all(nodes.map(async ({ admin }) => (await fetch(`${admin}/metrics`)).text()));
+    const headers = { authorization: `Bearer ${TOKEN}` };
+    const texts = await Promise.all(nodes.map(async ({ admin }) => (await fetch(`${admin}/metrics`, { headers })).text()));
     assert.match(texts.join('').match(/^process_hub_finding.*level="error".*/gm)?.join('\n') ?? '', wanted);
     return true;
   });

@@ -10,8 +10,8 @@ import path from 'node:path';
 import { text } from 'node:stream/consumers';
 import { after, test } from 'node:test';
 import { recipe, startNginx } from './nginx.mjs';
-import { TOKEN, startCluster } from './nodes.mjs';
-import { built, freePort, launch, listen, until } from './support.mjs';
+import { startCluster } from './nodes.mjs';
+import { TOKEN, built, freePort, launch, listen, until } from './support.mjs';
 
 const USERS = 2_000;
 const folder = mkdtempSync(path.join(tmpdir(), 'gateway-'));
@@ -86,7 +86,7 @@ test('a page misses no stored event through a restart of the only node and an ou
   t.after(() => void relay.close());
   const [proxy, direct] = [port, await listen(relay)].map((port) => `http://127.0.0.1:${port}`);
   const [mounted, away] = [path.join(folder, 'mounted'), path.join(folder, 'away')];
-  const start = () => spawn(built('examples/ticker'), [`${backend}`, `sqlite:${mounted}/ticker.db`, proxy], { env: { TICKER_TOKEN: TOKEN }, stdio: 'ignore' });
+  const start = () => spawn(built('examples/ticker'), [`${backend}`, `sqlite:${mounted}/ticker.db`, proxy], { env: { ...process.env, TICKER_TOKEN: TOKEN }, stdio: 'ignore' });
   mkdirSync(mounted);
   let node = start();
   t.after(() => node.kill('SIGKILL'));

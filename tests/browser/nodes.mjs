@@ -2,9 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { built, until } from './support.mjs';
-
-export const TOKEN = 'the-token-of-these-tests-which-is-long-enough';
+import { TOKEN, built, until } from './support.mjs';
 
 /**
  * Starts a node on free ports, and waits until it listens. It ends with this process at the latest.

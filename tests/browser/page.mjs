@@ -1,8 +1,9 @@
 // Opens the live page in Chromium, and waits for its text.
 import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
 import { after } from 'node:test';
-import { TOKEN } from './nodes.mjs';
-import { launch } from './support.mjs';
+import { promisify } from 'node:util';
+import { TOKEN, built, launch } from './support.mjs';
 
 /** @typedef {import('playwright-core').Page} Page */
 
@@ -13,8 +14,9 @@ after(() => browser.close());
  * Opens a page. The test fails if a script throws, the page violates its policy, or it asks another server.
  * @param {import('node:test').TestContext} t
  * @param {string} admin
+ * @param {string} [link] Where to begin. The default is the link of `process-hub page`.
  */
-export async function open(t, admin) {
+export async function open(t, admin, link) {
   const page = await browser.newPage({ viewport: { width: 1440, height: 900 }, colorScheme: 'light' });
   page.setDefaultTimeout(60_000);
   /** @type {string[]} */
@@ -26,7 +28,7 @@ export async function open(t, admin) {
     await page.close();
     assert.deepEqual(problems, []);
   });
-  await page.goto(admin);
+  await page.goto(link ?? (await promisify(execFile)(built('process-hub'), ['page', '--admin', admin])).stdout.trim());
   return page;
 }
 

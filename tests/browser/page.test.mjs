@@ -8,9 +8,9 @@ import path from 'node:path';
 import { after, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { recipe, startNginx } from './nginx.mjs';
-import { TOKEN, startCluster, startNode } from './nodes.mjs';
+import { startCluster, startNode } from './nodes.mjs';
 import { open, shows } from './page.mjs';
-import { freePort, until } from './support.mjs';
+import { TOKEN, freePort, until } from './support.mjs';
 
 /** @typedef {import('playwright-core').Page} Page */
 
@@ -128,7 +128,7 @@ test('the token is asked for once, and stands in no URL', async (t) => {
   const file = path.join(folder, 'token');
   writeFileSync(file, TOKEN, { mode: 0o600 });
   const [n1] = await startCluster(t, 1, ['--admin-token-file', file]);
-  const page = await open(t, n1.admin);
+  const page = await open(t, n1.admin, n1.admin);
   for (const [token, problem] of /** @type {const} */ ([['wrong', /not the node’s token/], ['é', /ASCII/]])) {
     await page.fill('#token', token);
     await page.keyboard.press('Enter');
@@ -147,6 +147,17 @@ test('the token is asked for once, and stands in no URL', async (t) => {
   await page.click('#forget-token');
   await page.reload();
   await shows(page, '#sign-in', /asks for a token/);
+});
+
+test('the pass of a link leaves the address bar, and ends with its node', async (t) => {
+  const [n1] = await startCluster(t, 1);
+  const page = await open(t, n1.admin);
+  await shows(page, '#summary', WELL);
+  assert.doesNotMatch(page.url(), /pass/);
+  await n1.kill();
+  const other = await startNode('n2', ['--admin', new URL(n1.admin).host]);
+  t.after(other.kill);
+  await shows(page, '#sign-in', /process-hub page/);
 });
 
 test('commands work by keyboard, and only after a confirmation', async (t) => {
@@ -243,7 +254,7 @@ test('the page works behind a plain nginx, also under a prefix', async (t) => {
   const proxy = `http://localhost:${port}/`;
   assert.equal((await fetch(`${proxy}v1/hubs`)).status, 401);
   for (const [url, verb] of [[proxy, 'Cordon'], [`${proxy}hub/`, 'Uncordon']]) {
-    const page = await open(t, url);
+    const page = await open(t, url, url);
     const stream = page.waitForResponse(/events$/);
     await page.fill('#token', TOKEN);
     await page.keyboard.press('Enter');
@@ -322,7 +333,10 @@ test('each hub of a node has its own view and address', async (t) => {
 
 test('the page says when its node is gone, and a stale question changes nothing', async (t) => {
   const [n1] = await startCluster(t, 1);
-  const page = await open(t, n1.admin);
+  // Unlike the pass in a link, the token also holds for the next node at this address.
+  const page = await open(t, n1.admin, n1.admin);
+  await page.fill('#token', TOKEN);
+  await page.keyboard.press('Enter');
   await page.getByRole('button', { name: 'Cordon' }).click();
   await n1.kill();
   await shows(page, '#banners', /No live data/);

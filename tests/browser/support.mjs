@@ -1,8 +1,9 @@
 // Aids for the tests in this folder: Chromium, the programs that cargo has built, and waiting for a condition.
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
-import { accessSync, constants } from 'node:fs';
+import { accessSync, constants, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:net';
+import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
@@ -10,6 +11,13 @@ import { chromium } from 'playwright-core';
 
 /** The root of the repository. */
 export const root = fileURLToPath(new URL('../..', import.meta.url));
+
+/** The default admin token of the nodes that these tests start. Their secrets stay out of the home directory. */
+export const TOKEN = 'the-token-of-these-tests-which-is-long-enough';
+const secrets = mkdtempSync(path.join(tmpdir(), 'secrets-'));
+writeFileSync(path.join(secrets, 'token'), TOKEN, { mode: 0o600 });
+process.env.PROCESS_HUB_SECRETS = secrets;
+process.on('exit', () => rmSync(secrets, { recursive: true, force: true }));
 
 /** @param {string} file */
 function isExecutable(file) {

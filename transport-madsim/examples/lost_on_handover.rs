@@ -101,7 +101,7 @@ mod simulated {
 
     pub(crate) fn simulation<const FORGETS: bool>() -> Simulation {
         Simulation::of(|hub| hub.child::<Cart<FORGETS>>())
-            .hub(|config| config.migration = Migration::hot_swap().with_handover())
+            .hub(|config| config.migration = Migration::hot_swap())
             .seeds(0..20)
     }
 

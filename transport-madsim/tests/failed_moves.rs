@@ -165,7 +165,7 @@ fn a_cast_is_confirmed_however_long_a_successor_takes() {
         // This is longer than `child_migration_timeout`.
         cluster.sleep(20 * SECOND).await;
         for machine in [old, owner] {
-            let room = ChildRef::with_backpressure(room(&cluster, machine).with_timeout(SECOND));
+            let room = room(&cluster, machine).with_timeout(SECOND);
             assert_eq!(room.cast(1).await, Ok(()));
         }
 

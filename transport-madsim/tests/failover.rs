@@ -31,7 +31,7 @@ impl Child for Counter {
 
     async fn start(args: i64, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         // The context's timers run on simulated time.
-        ctx.interval(Duration::from_millis(500), || Ask::Tick);
+        ctx.set_interval("tick", Duration::from_millis(500), Ask::Tick);
         Ok(Counter(args))
     }
 

@@ -1,4 +1,4 @@
-//! Plain casts fill a slow link, so that the members' marks and other updates wait behind the casts.
+//! Casts of `cast_or_drop` fill a slow link, so that the members' marks and other updates wait behind the casts.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -64,7 +64,7 @@ fn a_flood_of_casts_makes_no_child_run_twice() {
             let (_, remote) = children[..8].iter().find(|(pid, _)| pid.node != sender).unwrap();
             let count = 3_000_000 / bytes;
             for _ in 0..count {
-                remote.cast(" ".repeat(bytes)).await.unwrap();
+                remote.cast_or_drop(" ".repeat(bytes)).await.unwrap();
             }
 
             for hub in cluster.node(1).hubs() {
@@ -104,7 +104,7 @@ fn a_started_child_can_be_called_behind_a_flood() {
 
         cluster.throttle(250_000);
         for _ in 0..40 {
-            sink.cast(" ".repeat(20_000)).await.unwrap();
+            sink.cast_or_drop(" ".repeat(20_000)).await.unwrap();
         }
 
         let start_and_call = async |number| {

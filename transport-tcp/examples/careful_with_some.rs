@@ -23,9 +23,9 @@ impl Migrate for CarefulWithSome {
 
     fn way(&self, child: &ChildSpec) -> Migration {
         if child.id.as_str().starts_with("ledger-") {
-            Migration::hot_swap().with_handover()
+            Migration::hot_swap()
         } else {
-            Migration::cold_swap()
+            Migration::cold_swap().without_handover()
         }
     }
 }

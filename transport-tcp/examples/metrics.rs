@@ -1,6 +1,7 @@
 //! A program that serves the node's metrics and its own at `/metrics`, and leaves the cluster on Ctrl-C or SIGTERM.
 //!
-//! `cargo run -p process-hub-tcp --example metrics` scrapes itself once and ends. With `-- --serve` it keeps running.
+//! `cargo run -p process-hub-tcp --example metrics` scrapes itself once and ends. With `-- --serve` it keeps running,
+//! and a scraper needs the user's token. That is `~/.process-hub/token`.
 
 use std::error::Error;
 use std::time::Duration;
@@ -55,21 +56,25 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let admin = Admin::new(node.clone()).metrics(move || recorder.render());
-    let probes = admin.probes();
-    admin.serve(listener)?;
 
     hub.get_or_start::<Till>("front", ()).await?.call(250).await?;
 
     if std::env::args().any(|arg| arg == "--serve") {
-        let leave = leave_on_signal(&node).probes(probes);
+        let leave = leave_on_signal(&node).probes(admin.probes());
+        admin.serve(listener)?;
         println!("serving http://{address}/metrics");
         return Ok(leave.await?);
     }
 
+    // Only this process scrapes, so it makes a token of its own.
+    let token = format!("{:016x}{:016x}", getrandom::u64()?, getrandom::u64()?);
+    admin.token(&token).serve(listener)?;
+
     let mut scraper = TcpStream::connect(address).await?;
     let mut page = String::new();
+    let head = format!("host: localhost\r\nauthorization: Bearer {token}\r\nconnection: close");
     scraper
-        .write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n")
+        .write_all(format!("GET /metrics HTTP/1.1\r\n{head}\r\n\r\n").as_bytes())
         .await?;
     scraper.read_to_string(&mut page).await?;
 

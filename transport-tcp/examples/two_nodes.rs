@@ -47,7 +47,7 @@ async fn until(hub: &Hub, holds: impl Fn(&Hub) -> bool) {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Both nodes run in one process here. Without a cookie (the cluster's secret), they can only use loopback.
+    // Both nodes run in one process here. With the default cookie (the cluster's secret), they can only use loopback.
     let n1 = Node::builder("n1").start().await?;
     let n2 = Node::builder("n2").join([n1.listens_at().as_str()]).start().await?;
 

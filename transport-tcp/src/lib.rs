@@ -35,12 +35,12 @@
 //! }
 //! ```
 //!
-//! A second node has its own name, and swaps the two addresses. Beyond loopback, a node also needs the cluster's
-//! [secret](NodeBuilder::cookie) and TLS. With a [data directory](NodeBuilder::data_dir), the children start again
-//! after all nodes were down.
+//! A second node has its own name, and swaps the two addresses. By default, only nodes of the same user can join.
+//! Beyond loopback, a node needs the cluster's [secret](NodeBuilder::cookie) and TLS. With a
+//! [data directory](NodeBuilder::data_dir), the children start again after all nodes were down.
 //!
 //! `start` installs no signal handler, so each stop of this program is a crash. A service calls `NodeBuilder::run`
-//! instead, which turns handover on, and moves the children away on SIGTERM.
+//! instead, which moves the children away on SIGTERM.
 //!
 //! | default feature | adds |
 //! |---|---|

@@ -40,7 +40,7 @@ async fn sell(cluster: Arc<Cluster>) {
 #[test]
 fn no_seat_is_sold_twice() {
     Simulation::of(|hub| hub.child::<Show>())
-        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .hub(|config| config.migration = Migration::hot_swap())
         .faults(Faults::planned())
         .require([Reached::Success, Reached::Move, Reached::AbortedMove])
         .seeds(0..10)

@@ -11,7 +11,7 @@ use process_hub::turmoil::{Faults, Simulation};
 #[test]
 fn each_payment_is_booked_once() {
     Simulation::of(|hub| hub.child::<Ledger>())
-        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .hub(|config| config.migration = Migration::hot_swap())
         .faults(Faults::any())
         .seeds(0..20)
         .record("target/sim-runs")

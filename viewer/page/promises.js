@@ -54,32 +54,3 @@ const PROMISES = new Map(Object.entries({
   PROMPT: 'where nothing is wrong, every request is carried out at once',
   R6: 'what was acknowledged is known to others by then, and survives the loss of any one node',
 }));
-
-// The numbers by which older traces name checks that still exist.
-const CHECK_ALIASES = new Map(Object.entries({
-  S5: 'OUTRANK',
-  S6: 'LOCKED',
-  S9: 'NEWEST',
-  S10: 'OWNROWS',
-  S11: 'INVIEW',
-  S16: 'HANDOVER',
-  S17: 'FROZEN',
-  S19: 'GUIDED',
-  S20: 'OWNERS',
-  S21: 'ANSWERED',
-  S22: 'HONEST',
-  S23: 'HOOKORDER',
-  S24: 'HOOKONCE',
-  S25: 'SUPERVISED',
-  S26: 'BOUNDED',
-  S27: 'ROBUST',
-  S28: 'REPLAY',
-  L1: 'CONVERGED',
-  L2: 'PLACED',
-  L6: 'FINISHED',
-  L8: 'QUIET',
-  L9: 'USABLE',
-  L10: 'MEMORY',
-}));
-
-const checkName = (rule) => CHECK_ALIASES.get(rule) || rule;

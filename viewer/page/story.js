@@ -10,7 +10,7 @@ function plain(text, rule) {
   const named = text.replace(/\b(\w+)\/\d+\/(\d+)\b/g, 'instance $2 on $1').replace(/boots as \S+/, 'starts');
   const cuts = named.replace(/frames to (\S+) are held/, 'can no longer reach $1').replace(/frames to (\S+) flow/, 'reaches $1 again');
   const short = cuts.replace(/: request \d+:/, ': a caller asks:');
-  return checkName(rule) === 'OUTRANK' ? short : short.replace(/, token \S+/, '');
+  return rule === 'OUTRANK' ? short : short.replace(/, token \S+/, '');
 }
 
 // Derives a story for a history that has none, from the last faults before the violation and the events of the affected
@@ -41,7 +41,7 @@ function showStory() {
   if (!pin) return;
   $('story').hidden = false;
   for (const rule of new Set(runs[0].pins.map((it) => it.rule))) {
-    const promise = story.promise || PROMISES.get(checkName(rule)), seen = runs[0].pins.find((it) => it.rule === rule);
+    const promise = story.promise || PROMISES.get(rule), seen = runs[0].pins.find((it) => it.rule === rule);
     if (promise) $('broken').append(make('h3', `Broken promise (${rule})`), make('p', sentence(promise)));
     $('broken').append(make('h3', `What went wrong${seen.child ? ` with ${seen.child}` : ''}`), make('p', story.promise ? seen.text : sentence(plain(seen.text, rule)).replace(/^N(?=\d)/, 'n')));
   }

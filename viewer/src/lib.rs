@@ -14,7 +14,6 @@
 
 #![forbid(unsafe_code)]
 
-mod compat;
 mod history;
 mod page;
 mod recorder;

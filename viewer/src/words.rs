@@ -146,13 +146,12 @@ fn child(event: &ChildEvent) -> String {
         ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
         ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
         ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
-        ChildEvent::TracedUnhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
         ChildEvent::Idle => "is idle".to_owned(),
         ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
-        ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
+        ChildEvent::State { state: Ok(state), .. } => {
             format!("hands over {} bytes of state", state.len())
         }
-        ChildEvent::State { state: Err(error), .. } | ChildEvent::TracedState { state: Err(error), .. } => {
+        ChildEvent::State { state: Err(error), .. } => {
             format!("cannot hand its state over: {error}")
         }
         ChildEvent::StateTaken { result: Ok(()) } => "has taken the state over".to_owned(),
@@ -177,9 +176,9 @@ fn describe_request(request: &Request) -> String {
         Request::Watch { id, .. } => format!("watch {id}"),
         Request::Monitor { id, pid, .. } => format!("watch {id} ({pid})"),
         Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
-        Request::Call { to, .. } | Request::TracedCall { to, .. } => format!("call {}", to.id()),
+        Request::Call { to, .. } => format!("call {}", to.id()),
         Request::Send { to, options, .. } if options.is_call => format!("call {}", to.id()),
-        Request::Cast { to, .. } | Request::TracedCast { to, .. } | Request::Send { to, .. } => {
+        Request::Cast { to, .. } | Request::Send { to, .. } => {
             format!("cast to {}", to.id())
         }
         Request::Restore { part, .. } => format!("restore {} children of {}", part.len(), part.by()),

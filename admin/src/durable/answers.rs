@@ -24,8 +24,8 @@ pub(crate) fn failed(error: DurableError) -> ApiError {
         ErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
         // Error `unreadable` (500): the durable child's record cannot be read, and stays as it is
         ErrorKind::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
-        // Error `newer` (409): a node cannot read a durable child's state, a message or a reply, and probably runs
-        //   another release; try again after the rollout, under the same key
+        // Error `newer` (409): a node cannot read a durable child's state, a message or a reply, or its turn would
+        //   erase a field, so it probably runs another release; try again after the rollout, under the same key
         ErrorKind::Newer => (StatusCode::CONFLICT, "newer"),
         // Error `index_outdated` (409): the search needs a [reindex](../durable/indexes.md)
         ErrorKind::IndexOutdated => (StatusCode::CONFLICT, "index_outdated"),

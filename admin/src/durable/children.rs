@@ -263,7 +263,7 @@ async fn call(
         None => None,
     };
     durables
-        .call_json_strict(&kind, &id, key.as_deref(), &message.0, timeout)
+        .call_json(&kind, &id, key.as_deref(), &message.0, timeout)
         .await
         .map(Json)
         .map_err(failed)

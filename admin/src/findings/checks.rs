@@ -43,25 +43,13 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
         let name = Some(node.health.node.as_str());
         let about = &mut findings.about(None, name);
         check_members(node, about);
-
-        match &node.checkup {
-            Some(checkup) => {
-                check_security(checkup, about);
-                check_process(node, checkup, about);
-            }
-            // Finding `old_release` (warning): if a node's release does not report its certificate, disk and flags
-            None => about.add(
-                Warning,
-                "old_release",
-                "the release does not report its certificate, disk and flags",
-                "upgrade the node, and check again",
-            ),
-        }
+        check_security(&node.checkup, about);
+        check_process(node, &node.checkup, about);
 
         if node.health.hubs.is_empty() {
             let remedy = "stop or restart a node that has left its hubs; in a program, start them before the admin API";
             // Finding `no_hub` (warning): while a node is in no hub
-            about.add(Warning, "no_hub", "the node is in no hub, so it counts as ready but serves nothing", remedy);
+            about.add(Warning, "no_hub", "the node is in no hub, so it serves nothing", remedy);
         }
 
         for hub in &node.hubs {
@@ -148,10 +136,10 @@ fn check_identities(nodes: &[Report], about: &mut ScopedFindings<'_>) {
 }
 
 fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
-    let versions = grouped(nodes, |node| Some(node.checkup.as_ref().map_or("an older release", |it| &it.version)));
+    let versions = grouped(nodes, |node| Some(&node.checkup.version));
     if versions.len() > 1 {
         let message = format!("the nodes run different versions: {}", describe(&versions));
-        let checkups = || nodes.iter().filter_map(|node| node.checkup.as_ref());
+        let checkups = || nodes.iter().map(|node| &node.checkup);
         let protocols: BTreeSet<u16> = checkups().map(|it| it.protocol).collect();
         let has_durables = checkups().flat_map(|it| it.hubs.values()).any(|hub| hub.shards > 0);
 
@@ -167,7 +155,7 @@ fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
         about.add(Warning, "mixed_versions", message, remedy);
     }
 
-    let Some(highest) = nodes.iter().filter_map(|node| Some(node.checkup.as_ref()?.protocol)).max() else { return };
+    let Some(highest) = nodes.iter().map(|node| node.checkup.protocol).max() else { return };
     let members = nodes.iter().flat_map(|node| &node.members);
     let older: BTreeSet<&String> = members
         .filter(|member| member.protocol.is_some_and(|it| it < highest))
@@ -186,12 +174,9 @@ fn check_versions(nodes: &[Report], about: &mut ScopedFindings<'_>) {
 
 /// Compares each option among the nodes that report it. A node reports no options for a kind that it lacks.
 fn check_options(nodes: &[Report], findings: &mut Findings) {
-    let hubs = nodes
-        .iter()
-        .filter_map(|node| node.checkup.as_ref())
-        .flat_map(|checkup| &checkup.hubs);
+    let hubs = nodes.iter().flat_map(|node| &node.checkup.hubs);
     for (hub, name) in BTreeSet::from_iter(hubs.flat_map(|(hub, own)| own.options.keys().map(move |it| (hub, it)))) {
-        let values = grouped(nodes, |node| Some(node.checkup.as_ref()?.hubs.get(hub)?.options.get(name)?));
+        let values = grouped(nodes, |node| node.checkup.hubs.get(hub)?.options.get(name).map(String::as_str));
         if values.len() > 1 {
             let (level, check, remedy) = match name.as_str() {
                 // Finding `kinds_differ` (note): if the nodes of a hub have different kinds

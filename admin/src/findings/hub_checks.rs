@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use process_hub_core::MemberState;
-use process_hub_core::config::{Migration, Partition};
+use process_hub_core::config::{Partition, spell_out_stored};
 
 use super::Level::{Error, Note, Warning};
 use super::{ScopedFindings, list, work_checks};
@@ -19,8 +19,9 @@ const MAX_UNSAVED_MS: u64 = 10_000;
 
 pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut ScopedFindings<'_>) {
     let HubReport { row, settings, steering } = hub;
-    let effective = |name| settings.as_ref()?.effective.get(name);
-    let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
+    let effective = |name| settings.effective.get(name);
+    // A node of the previous release reports the stored text.
+    let partition = effective("partition").and_then(|text| spell_out_stored(text).parse::<Partition>().ok());
     if let Some(name) = effective("partition")
         && partition.is_none()
     {
@@ -29,9 +30,9 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         about.add(Note, "unchecked_strategy", message, "make sure that only one side of a partition can serve");
     }
 
-    let own = node.checkup.as_ref().and_then(|it| Some((it, it.hubs.get(&row.name)?)));
+    let own = node.checkup.hubs.get(&row.name);
     // Durable children lose nothing in a move, a partition or a stop of all nodes.
-    let is_all_durable = own.is_some_and(|(_, own)| own.shards > 0 && row.children <= own.shards);
+    let is_all_durable = own.is_some_and(|own| own.shards > 0 && row.children <= own.shards);
     view(all, node, row, about);
 
     // A node that backs off is locked by its own choice, which `check_health` reports.
@@ -46,42 +47,18 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         partition_strategy(partition, node, row, about);
     }
 
-    // Programs have no state to hand over, and cannot start under hot swap.
-    let mut labels = steering
-        .iter()
-        .flat_map(|steering| steering.nodes.values())
-        .flat_map(|node| &node.labels);
-    let has_programs = labels.any(|label| label.starts_with("program:"));
-    if effective("migration")
-        .and_then(|text| text.parse::<Migration>().ok())
-        .is_some_and(|it| !it.hands_over())
-        && effective("redundancy").is_some_and(|it| it == "singularity")
-        && row.nodes.len() > 1
-        && !has_programs
-        && own.is_none_or(|(_, own)| own.symptoms.iter().all(|it| it.check != "handover_unused"))
-        && !is_all_durable
-    {
-        let message = "ordinary children lose their state whenever they move, as in each rolling restart";
-        // Finding `no_handover` (note): if ordinary children without replicas can move, and lose their state in a move
-        about.add(Note, "no_handover", message, "if they have one: process-hub settings --set migration=hot:handover");
-    }
-
-    if let Some(settings) = settings {
-        shared_settings(settings, about);
-    }
+    shared_settings(settings, about);
 
     // Nodes announce a failing store with a label, even if they give no report.
-    for (name, other) in steering.iter().flat_map(|steering| &steering.nodes) {
+    for (name, other) in &steering.nodes {
         if other.labels.iter().any(|label| label == "store-failing") && all.iter().all(|it| it.health.node != *name) {
             about.add(Error, "store_failing", format!("{name} cannot use its store"), "its log has the error");
         }
     }
 
-    if let Some(steering) = steering {
-        check_steering(steering, about);
-    }
+    check_steering(steering, about);
 
-    let Some((checkup, own)) = own else { return };
+    let Some(own) = own else { return };
     if own.first_start && row.nodes.len() > 1 {
         // Finding `first_start` (warning): if a node has `first_start`, and the hub has several nodes
         about.add(
@@ -92,7 +69,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         );
     }
 
-    if !checkup.data_dir {
+    if !node.checkup.data_dir {
         let (level, message) = match partition {
             Some(partition) if partition.is_leased() => (
                 Warning,
@@ -109,13 +86,13 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     }
 
     check_health(own, about);
-    work_checks::check(all, own, about);
+    work_checks::check(own, about);
     check_history(own, about);
 }
 
 /// The code of the reason why a node is not ready in this hub.
 fn why_not_ready<'a>(node: &'a Report, row: &HubRow) -> Option<&'a str> {
-    Some(&node.checkup.as_ref()?.hubs.get(&row.name)?.not_ready.as_ref()?.code)
+    Some(&node.checkup.hubs.get(&row.name)?.not_ready.as_ref()?.code)
 }
 
 fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut ScopedFindings<'_>) {
@@ -183,7 +160,7 @@ fn quorum(row: &HubRow, about: &mut ScopedFindings<'_>) {
 
 fn partition_strategy(partition: &Partition, node: &Report, row: &HubRow, about: &mut ScopedFindings<'_>) {
     let nodes = row.nodes.len();
-    let has_disk = node.checkup.as_ref().is_some_and(|it| it.data_dir);
+    let has_disk = node.checkup.data_dir;
     // The advised size must still fit when the missing nodes are back.
     let down = node
         .members

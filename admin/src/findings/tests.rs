@@ -82,10 +82,6 @@ fn nodes_are_checked() {
         (json!({"health.cluster": "other"}), "error other_cluster"),
         (json!({"health.node": "n2"}), "error same_name, warning unchecked"),
         (json!({"checkup.version": "1.1.0"}), "warning mixed_versions"),
-        (
-            json!({"checkup": null, "settings": null, "steering": null}),
-            "warning mixed_versions, warning old_release",
-        ),
         (json!({"ahead": [6_000, 6_010]}), "warning clocks_differ"),
         (json!({"ahead": [-6_010, -6_000]}), "warning clocks_differ"),
         (json!({"ahead": [0, 9_000]}), ""),
@@ -132,35 +128,6 @@ fn durable_children_limit_the_way_back_to_an_older_protocol() {
 }
 
 #[test]
-fn an_unreadable_record_is_kept_while_a_member_has_an_older_protocol() {
-    const PROTOCOL: u16 = process_hub_core::wire::DURABLE_RECORDS_SINCE;
-
-    let remedy = |protocols: [u16; 3]| {
-        let changes = json!({
-            "members.0.protocol": protocols[0], "members.1.protocol": protocols[1], "members.2.protocol": protocols[2],
-            "checkup.hubs.h.symptoms": [{"check": "record_unreadable", "cause": "cart", "message": "m", "remedy": "delete"}],
-        });
-        let findings = check(&[node("n1", &changes)], &[], &[]);
-        findings.into_iter().find(|it| it.check == "record_unreadable").unwrap().remedy
-    };
-    assert_eq!(remedy([PROTOCOL; 3]), "delete");
-
-    for (protocols, older) in [
-        ([PROTOCOL - 1, PROTOCOL, PROTOCOL], "n1"),
-        ([PROTOCOL, PROTOCOL - 1, PROTOCOL], "n2"),
-        ([PROTOCOL, PROTOCOL + 1, PROTOCOL + 1], "n1"),
-        // All nodes have gone back after the mark.
-        ([PROTOCOL - 1; 3], "n1, n2, n3"),
-    ] {
-        let remedy = remedy(protocols);
-        assert!(
-            remedy.starts_with(&format!("upgrade or stop {older} first")) && !remedy.contains("delete"),
-            "{remedy}"
-        );
-    }
-}
-
-#[test]
 fn the_advised_majority_counts_missing_nodes() {
     let changes = json!({
         "settings.effective.partition": "dynamic:50", "hub.nodes": ["n1", "n2", "n4"], "members.2.state": "down",
@@ -189,11 +156,6 @@ fn strategies_are_checked() {
         (partition("dynamic:50"), "warning weak_quorum"),
         (partition("dynamic:51"), "note weak_quorum"),
         (partition("custom Zones"), "note unchecked_strategy"),
-        (json!({"settings.effective.migration": "cold"}), "note no_handover"),
-        (
-            json!({"settings.effective.migration": "cold", "settings.effective.redundancy": "replication:2"}),
-            "",
-        ),
         (json!({"checkup.data_dir": false}), "warning no_data_dir"),
         (
             json!({"checkup.data_dir": false, "settings.effective.partition": "divergence"}),
@@ -231,7 +193,6 @@ fn hubs_are_checked() {
         (json!({"checkup.hubs.h.down_children": 1}), "error children_down"),
         (json!({"checkup.hubs.h.unsaved_ms": 2_000}), ""),
         (json!({"checkup.hubs.h.unsaved_ms": 11_000}), "error not_saved"),
-        (json!({"checkup.hubs.h.store_failure": "it is full"}), "error store_down"),
         (json!({"checkup.hubs.h.overdue_ms": 60_000}), ""),
         (json!({"checkup.hubs.h.overdue_ms": 121_000}), "error alarms_overdue"),
         (
@@ -242,7 +203,6 @@ fn hubs_are_checked() {
         (json!({"checkup.hubs.h.parked_messages": 2}), "warning messages_parked"),
         (json!({"checkup.hubs.h.maintenance": "backup"}), "note maintenance"),
         (json!({"checkup.hubs.h.maintenance": "restore"}), "error maintenance"),
-        (json!({"checkup.hubs.h.rows_held_by": ["n2"]}), "warning rows_held_back"),
         (json!({"checkup.hubs.h.crowded": "many: forget them"}), "warning many_names"),
         (
             json!({"checkup.hubs.h": {"locks": 1, "lost_states": 1, "duplicates": 1}}),
@@ -259,7 +219,6 @@ fn linked_nodes_that_wait_for_more_report_only_the_lock() {
                 "members": [{"name": name, "boot": "1", "state": "up"}, {"name": other, "boot": "1", "state": state}],
                 "hub.nodes": [name], "hub.locked": true, "hub.quorum": null,
                 "checkup.hubs.h.not_ready": {"code": "locked", "message": "m", "hint": "h"},
-                "checkup.hubs.h.rows_held_by": [other],
             });
 
             node(name, &changes)
@@ -329,23 +288,23 @@ fn a_hub_without_ordinary_children_gets_no_notes_on_them() {
     let hub = |children: u64, partition: &str| {
         json!({
             "hub.children": children, "checkup.hubs.h.shards": 256, "checkup.data_dir": false,
-            "settings.effective.partition": partition, "settings.effective.migration": "cold",
+            "settings.effective.partition": partition,
         })
     };
 
     assert_rows(&[
         (hub(256, "divergence"), ""),
-        (hub(257, "divergence"), "note no_data_dir, note no_handover, note no_quorum"),
+        (hub(257, "divergence"), "note no_data_dir, note no_quorum"),
         (hub(256, "majority:3"), "warning no_data_dir"),
     ]);
 }
 
 #[test]
-fn a_lone_node_needs_no_join_quorum_or_handover() {
+fn a_lone_node_needs_no_join_or_quorum() {
     let changes = json!({
         "members": [{"name": "n1", "boot": "1", "state": "up"}], "hub.nodes": ["n1"], "hub.quorum": null,
         "checkup.joins": false, "checkup.hubs.h.first_start": true,
-        "settings.effective.partition": "divergence", "settings.effective.migration": "cold",
+        "settings.effective.partition": "divergence",
     });
     assert_eq!(check(&[node("n1", &changes)], &[], &[]), []);
 }

@@ -2,15 +2,12 @@
 //!
 //! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
-use std::collections::BTreeSet;
-
 use driver::layer::Symptom;
-use process_hub_core::wire::DURABLE_RECORDS_SINCE;
 
 use super::Level::{Error, Note, Warning};
-use super::{ScopedFindings, list};
+use super::ScopedFindings;
 use crate::shared::api::backup::Reason;
-use crate::shared::api::checkup::{HubCheckupRow, RecentCalls, RecentWork, Report};
+use crate::shared::api::checkup::{HubCheckupRow, RecentCalls, RecentWork};
 
 /// How late an alarm may be before that is reported. With S3, an alarm whose node has died can be a minute late.
 const OVERDUE_MS: u64 = 120_000;
@@ -21,8 +18,8 @@ const MIN_FAILED_CALLS: u64 = 3;
 /// A kind is reported if more than one of this many calls fails.
 const MIN_CALLS_PER_FAILURE: u64 = 10;
 
-pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
-    symptoms(all, own, about);
+pub(super) fn check(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
+    symptoms(own, about);
     calls(own, about);
     for work in &own.work {
         failing_work(own, work, about);
@@ -31,57 +28,23 @@ pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
     for work in &own.work {
         waiting_activities(work, about);
     }
-    durable_children(all, own, about);
+    durable_children(own, about);
 }
 
-fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
+fn symptoms(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     let down = own.symptoms.iter().find(|symptom| symptom.check == "store_down");
-    // An older release reports no symptoms.
-    if let Some(failure) = own.store_failure.as_ref()
-        && down.is_none()
-    {
-        about.add(Error, "store_down", failure, "repair the store or the way to it: calls to durable children wait");
-    }
-
     for symptom in &own.symptoms {
         let level = match symptom.check.as_str() {
             "store_failing" if down.is_some_and(|down| down.cause == symptom.cause) => continue,
-            "store_down" | "store_failing" | "record_full" | "record_unreadable" | "kill_unfinished" => Error,
+            "store_down" | "store_failing" | "record_full" | "record_unreadable" | "fields_unknown"
+            | "kill_unfinished" => Error,
             "program_ruled_out" | "static_child_failing" => Error,
             "node_lost" | "reindexing" | "standby_asynchronous" | "sigterm_unhandled" => Note,
             _ => Warning,
         };
 
-        let mut symptom = symptom.clone();
-        if symptom.check == "record_unreadable" {
-            symptom.remedy = upgrade_first(all).unwrap_or(symptom.remedy);
-        }
-        about.add_symptom(level, symptom);
+        about.add_symptom(level, symptom.clone());
     }
-}
-
-/// The remedy for an unreadable record while a member speaks an older protocol. Such a member refuses sound records, and
-/// its own remedy offers to delete them. The reports lack the store's mark, so this assumes the highest known protocol.
-fn upgrade_first(all: &[Report]) -> Option<String> {
-    let protocols = || {
-        all.iter()
-            .flat_map(|node| &node.members)
-            .filter_map(|it| Some((&it.name, it.protocol?)))
-    };
-    let highest = protocols().map(|(_, protocol)| protocol).fold(DURABLE_RECORDS_SINCE, u16::max);
-
-    let older: BTreeSet<_> = protocols()
-        .filter(|(_, protocol)| *protocol < highest)
-        .map(|(name, _)| name)
-        .collect();
-    if older.is_empty() {
-        return None;
-    }
-
-    let older = list(older);
-    Some(format!(
-        "upgrade or stop {older} first, and keep the child: nodes below protocol {highest} can refuse sound records"
-    ))
 }
 
 fn is_failing(recent: &RecentCalls) -> bool {
@@ -141,7 +104,7 @@ fn waiting_activities(work: &RecentWork, about: &mut ScopedFindings<'_>) {
     }
 }
 
-fn durable_children(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
+fn durable_children(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
     if let Some(evidence) = &own.lost_writes {
         // Finding `store_rewound` (error): for an hour after a node noticed that the store has lost writes
         about.add(Error, "store_rewound", evidence, "check the recent calls; this finding ends after an hour");
@@ -182,23 +145,5 @@ fn durable_children(all: &[Report], own: &HubCheckupRow, about: &mut ScopedFindi
         // Finding `maintenance` (note to error): while durable children take no calls: a note for a backup, a warning
         //   while a restore holds them, and an error for an unfinished restore or a move
         about.add(level, "maintenance", format!("durable children take no calls, because {cause}"), remedy);
-    }
-
-    // A node that is not ready may not know the protocols of the others yet.
-    if !own.rows_held_by.is_empty() && own.not_ready.is_none() {
-        let nodes = list(&own.rows_held_by);
-        let message =
-            format!("durable children get no rows and park no message while these are down or older: {nodes}");
-        let mut members = all.iter().flat_map(|node| &node.members);
-        let remedy = if members.any(|it| it.protocol.is_some() && own.rows_held_by.contains(&it.name)) {
-            "start or `forget` the nodes that are down; upgrade older ones, and remove --max-protocol"
-        } else {
-            "start or `forget` the nodes that are down"
-        };
-
-        // Finding `rows_held_back` (warning): while [rows have not begun](../operate/older-builds.md),
-        //   because a node is down or runs an older build. A new cluster has this finding too if it loses a node in its
-        //   first seconds
-        about.add(Warning, "rows_held_back", message, remedy);
     }
 }

@@ -146,7 +146,7 @@ impl Operation {
             let bare_error = bare_error.clone();
             Ok(Box::pin(async move {
                 let reply = match (input, key) {
-                    (Input::Message(message), Some(key)) => child.call_strict(&key, message).await,
+                    (Input::Message(message), Some(key)) => child.call_once(&key, message).await,
                     (Input::Message(message), None) => child.call(message).await,
                     (Input::Query(query), _) => child.query(query).await,
                 };

@@ -12,21 +12,21 @@ use crate::http::error::ApiError;
 /// The key of a call.
 pub(crate) struct Key {
     name: String,
-    /// Its name in builds before protocol 6, if that differs. They take escapes and parameters as part of the key.
-    older: Option<String>,
+    /// The header's text with its escapes and parameters, if that differs. A stored key may have this name.
+    literal: Option<String>,
 }
 
 impl Key {
     #[cfg(feature = "gateway")]
     pub(crate) fn scoped(self, scope: impl Fn(&str) -> String) -> Self {
-        Self { name: scope(&self.name), older: self.older.as_deref().map(scope) }
+        Self { name: scope(&self.name), literal: self.literal.as_deref().map(scope) }
     }
 
     /// The name under which this child has the key, or will get it.
     pub(crate) async fn name_at(self, durables: &Durables, kind: &str, id: &str) -> Result<String, DurableError> {
-        let Some(older) = self.older else { return Ok(self.name) };
-        let is_needed = durables.needs_older_key(kind, id, &older).await?;
-        Ok(if is_needed { older } else { self.name })
+        let Some(literal) = self.literal else { return Ok(self.name) };
+        let is_stored = durables.has_literal_key(kind, id, &literal).await?;
+        Ok(if is_stored { literal } else { self.name })
     }
 }
 
@@ -55,8 +55,8 @@ pub(crate) fn idempotency_key(headers: &HeaderMap) -> Result<Option<Key>, ApiErr
         .filter(|key| !key.is_empty())
         .unwrap_or_else(|| literal.to_owned());
     let fits = |key: &str| (1..=256).contains(&key.len());
-    let older = (name != literal && fits(literal)).then(|| literal.to_owned());
-    if fits(&name) { Ok(Some(Key { name, older })) } else { Err(bad()) }
+    let literal = (name != literal && fits(literal)).then(|| literal.to_owned());
+    if fits(&name) { Ok(Some(Key { name, literal })) } else { Err(bad()) }
 }
 
 fn structured_string(text: &str) -> Option<String> {

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use driver::layer::{Layer, Traffic};
 use driver::{Hub, HubCheckup, NodeHandle, Runtime};
 use process_hub_core::MemberState;
-use process_hub_core::wire::DURABLE_ROWS_SINCE;
 use process_hub_durable::{DurableHub, Workload, is_shard};
 
 use crate::http::error::ApiError;
@@ -27,19 +26,13 @@ const SHARDS_PER_KIND: usize = 256;
 pub(crate) async fn report(node: &NodeHandle) -> Result<Report, ApiError> {
     let hub = |hub: &Hub| HubReport {
         row: rows::hub_row(hub),
-        settings: Some(rows::settings_row(hub)),
-        steering: Some(rows::steering_row(hub)),
+        settings: rows::settings_row(hub),
+        steering: rows::steering_row(hub),
     };
     let checkup = checkup_row(node).await?;
     let members = rows::member_rows(node);
     let hubs = node.hubs().iter().map(hub).collect();
-    Ok(Report {
-        health: rows::health_row(node),
-        members,
-        hubs,
-        checkup: Some(checkup),
-        ahead_ms: Some([0, 0]),
-    })
+    Ok(Report { health: rows::health_row(node), members, hubs, checkup, ahead_ms: Some([0, 0]) })
 }
 
 pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiError> {
@@ -116,11 +109,6 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     // In this order, a message never looks more overdue than it is old.
     let overdue = durables.overdue();
     let backlog = durables.backlog();
-    let rows_held_by = checkup
-        .nodes_below(DURABLE_ROWS_SINCE)
-        .filter(|_| durables.is_held_back())
-        .map(ToString::to_string)
-        .collect();
 
     let layer = Layer::of(hub);
     let store_failure = durables.store_failure();
@@ -153,7 +141,6 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         oldest_unsent_ms: millis(backlog.oldest_unsent),
         parked_messages: backlog.parked,
         maintenance: durables.maintenance().map(Into::into),
-        rows_held_by,
         symptoms,
         calls: layer
             .vitals()

@@ -104,7 +104,6 @@ fn obstacle(hub: &Hub, obstacle: &Obstacle) -> ObstacleRow {
             ObstacleRow::ViewIncomplete { nodes: names(nodes), takeover_ms: takeover_ms(hub) }
         }
         Obstacle::Paused => ObstacleRow::Paused,
-        Obstacle::Held => ObstacleRow::Held,
         Obstacle::Occupied(node) => ObstacleRow::Occupied { node: node.to_string() },
         Obstacle::BackOff => ObstacleRow::BackOff,
         Obstacle::Deferred => ObstacleRow::Deferred,

@@ -63,7 +63,7 @@ async fn report_of(node: &NodeHandle, other: &NodeId) -> Result<Report, NoAnswer
             }
             answer => answer?,
         };
-        return Ok(Report { ahead_ms: report.checkup.as_ref().map(|it| it.ahead_ms(asked)), ..report });
+        return Ok(Report { ahead_ms: Some(report.checkup.ahead_ms(asked)), ..report });
     }
 
     Err(failure)

@@ -94,7 +94,10 @@ async fn ready(
     Extension(probes): Extension<Arc<Probes>>,
     marks: Extensions,
 ) -> Result<Response, ApiError> {
-    let Some((place, why)) = probes.why_not_ready(&node) else { return Ok(ok_response(&node, &marks)) };
+    let Some((place, why)) = probes.why_not_ready(&node) else {
+        check_has_hub(&node)?;
+        return Ok(ok_response(&node, &marks));
+    };
     let is_trusted = marks.get::<Unauthenticated>().is_none();
     if let Some(error) = crate::reports::quorum::not_ready(&node, why == NotReady::Leaving, is_trusted) {
         return Err(error);
@@ -114,6 +117,16 @@ async fn ready(
 
     // Error `NotReady::code` (503): the node is [not ready](../operate/running.md#is-it-ready)
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
+}
+
+fn check_has_hub(node: &NodeHandle) -> Result<(), ApiError> {
+    if node.hubs().is_empty() {
+        let hint = "ask again once its program has started a hub; after `leave-hub`, restart the node";
+        // Error `no_hub` (503): the node is not ready, because it has not started a hub yet, or has left its last
+        return Err(ApiError::unavailable("no_hub", "the node is in no hub", hint));
+    }
+
+    Ok(())
 }
 
 /// Names a child of each kind that has failed to move to the first unready hub, with its error.
@@ -140,6 +153,7 @@ async fn durable(
         return Err(leaving());
     }
 
+    check_has_hub(&node)?;
     let Err(error) = node.hubs().iter().try_for_each(|hub| hub.durables().readiness()) else {
         return Ok(ok_response(&node, &marks));
     };

@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, ORIGIN};
-use axum::http::{HeaderMap, StatusCode, Version};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, ORIGIN};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, Version};
 use axum::middleware::Next;
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use subtle::ConstantTimeEq;
+use tokio::sync::watch;
 
 use crate::http::error::ApiError;
 use crate::server::{page, probe_requests};
+use crate::shared::pass::{PROOF_HEADER, Pass};
 
 /// The minimum length of the token, in bytes, if other machines can reach the API. `openssl rand -hex 16` prints a
 /// token of this length.
@@ -29,9 +31,8 @@ pub(crate) struct Guard {
     /// Accepted host names, in lower case. `localhost` and IP addresses are always accepted.
     hosts: Vec<String>,
     token: Option<String>,
-    /// Whether the API's only protection is that it listens on loopback. If so, proxied requests are rejected, because
-    /// a proxy on this machine would open the API to everyone.
-    is_local_only: bool,
+    /// Stands in for the user's token. The flag is set when the server stops.
+    pass: Option<(Pass, watch::Receiver<bool>)>,
     /// Replaces `token`, if the token can change. The number is the length of the shortest token that is accepted.
     token_source: Option<(TokenSource, usize)>,
 }
@@ -42,7 +43,7 @@ impl Guard {
             hosts: hosts.iter().map(|host| host.to_ascii_lowercase()).collect(),
             token,
             token_source: None,
-            is_local_only: false,
+            pass: None,
         }
     }
 
@@ -50,23 +51,23 @@ impl Guard {
         Self { token_source: source.map(|source| (source, shortest)), ..self }
     }
 
-    pub(crate) fn local_only(self, is_local_only: bool) -> Self {
-        Self { is_local_only, ..self }
+    pub(crate) fn with_pass(self, pass: Pass, has_stopped: watch::Receiver<bool>) -> Self {
+        Self { pass: Some((pass, has_stopped)), ..self }
     }
 
-    fn check_proxy(&self, request: &Request) -> Result<(), ApiError> {
-        if !self.is_local_only {
-            return Ok(());
-        }
+    /// Once the server stops, another user can take over its address and receive its pass.
+    fn is_pass(&self, shown: &str) -> bool {
+        let Some((pass, has_stopped)) = &self.pass else { return false };
+        bool::from(shown.as_bytes().ct_eq(pass.secret.as_bytes())) && !*has_stopped.borrow()
+    }
 
-        let Some(sign) = sign_of_a_proxy(request) else { return Ok(()) };
-        let hint = "start the node with --admin-token-file FILE (in a program: Admin::token), and send that token";
-        // Error `proxied` (403): a proxy has reached a node that has no token
-        Err(forbidden(
-            "proxied",
-            &format!("this node has no token, and the request came through a proxy ({sign})"),
-            hint,
-        ))
+    fn with_proof(&self, mut response: Response) -> Response {
+        if let Some((pass, _)) = &self.pass
+            && let Ok(proof) = HeaderValue::from_str(&pass.proof)
+        {
+            response.headers_mut().insert(PROOF_HEADER, proof);
+        }
+        response
     }
 
     fn check(&self, headers: &HeaderMap) -> Result<(), ApiError> {
@@ -114,12 +115,16 @@ impl Guard {
         let current = self.token_source.as_ref().map(|(source, _)| source());
         let Some(token) = current.as_deref().map(str::trim).or(self.token.as_deref()) else { return Ok(()) };
         let is_usable = self.token_source.as_ref().is_none_or(|(_, shortest)| token.len() >= *shortest);
-        let hint = "send `authorization: Bearer TOKEN` (process-hub: --token-file FILE)";
+        let hint = if self.pass.is_some() {
+            "send `authorization: Bearer TOKEN`, with the token of the node's user: by default in ~/.process-hub/token"
+        } else {
+            "send `authorization: Bearer TOKEN` (process-hub: --token-file FILE)"
+        };
         // Error `unauthorized` (401): the token is missing or wrong
         let unauthorized = |message| ApiError::new(StatusCode::UNAUTHORIZED, "unauthorized", message, hint);
         let shown = shown.ok_or_else(|| unauthorized("this node asks for a token"))?;
         let (scheme, shown) = shown.split_once(' ').unwrap_or_default();
-        let equal = bool::from(shown.trim().as_bytes().ct_eq(token.as_bytes()));
+        let equal = bool::from(shown.trim().as_bytes().ct_eq(token.as_bytes())) || self.is_pass(shown.trim());
         if scheme.eq_ignore_ascii_case("bearer") && equal && is_usable {
             return Ok(());
         }
@@ -131,17 +136,6 @@ impl Guard {
         let host = host_of(authority).to_ascii_lowercase();
         host == "localhost" || host.parse::<IpAddr>().is_ok() || self.hosts.contains(&host)
     }
-}
-
-/// Returns the part of a request which shows that it came through a proxy, if any. Some proxies leave no sign.
-fn sign_of_a_proxy(request: &Request) -> Option<&str> {
-    let is_added = |name: &&str| name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(name);
-    // By default nginx adds no forwarding header. Before 1.29.7 it can be recognized by HTTP/1.0 with `connection:
-    // close`, which other HTTP/1.0 clients do not need, since closing is their default.
-    let closes = request.headers().get(CONNECTION).is_some_and(|value| value == "close");
-    let is_nginx = request.version() == Version::HTTP_10 && closes;
-    let added = request.headers().keys().map(|name| name.as_str()).find(is_added);
-    added.or(is_nginx.then_some("HTTP/1.0 with `connection: close`"))
 }
 
 /// The host of `host`, `host:port`, `[v6]` or `[v6]:port`.
@@ -191,8 +185,12 @@ pub(crate) async fn guard(
     } else {
         guard.check(headers)
     };
-    if let Err(refused) = checked.and_then(|()| guard.check_proxy(&request)) {
-        probe_requests::admit(&mut request, refused)?;
+    if let Err(refused) = checked {
+        let response = match probe_requests::admit(&mut request, refused) {
+            Ok(()) => next.run(request).await,
+            Err(refused) => refused.into_response(),
+        };
+        return Ok(guard.with_proof(response));
     }
 
     let shown = single_header(request.headers(), AUTHORIZATION.as_str())
@@ -212,7 +210,6 @@ pub(crate) async fn guard(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use axum::http::HeaderValue;
 
     fn verdict(guard: &Guard, headers: &[(&'static str, &str)]) -> &'static str {
         let mut map = HeaderMap::new();
@@ -270,6 +267,19 @@ mod tests {
             let with = |token| verdict(&guard, &[("host", "localhost"), ("authorization", &format!("Bearer {token}"))]);
             assert_eq!((with(current), with("old")), (answer, "unauthorized"));
         }
+    }
+
+    #[test]
+    fn the_pass_ends_when_the_server_stops() {
+        let pass = Pass::new("token", "127.0.0.1:7501".parse().unwrap(), "1");
+        let secret = pass.secret.clone();
+        let stop = watch::Sender::new(false);
+        let guard = Guard::new(&[], Some("token".to_owned())).with_pass(pass, stop.subscribe());
+        let with = |shown| verdict(&guard, &[("host", "localhost"), ("authorization", &format!("Bearer {shown}"))]);
+        assert_eq!((with(secret.as_str()), with("token"), with("")), ("ok", "ok", "unauthorized"));
+
+        stop.send_replace(true);
+        assert_eq!((with(secret.as_str()), with("token")), ("unauthorized", "ok"));
     }
 
     #[test]

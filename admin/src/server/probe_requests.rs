@@ -24,7 +24,7 @@ pub(crate) fn is_probe(request: &Request) -> bool {
 pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiError> {
     let is_harmless = match refused.code() {
         "unauthorized" => !request.headers().contains_key(AUTHORIZATION),
-        code => ["foreign_host", "missing_host", "proxied"].contains(&code),
+        code => ["foreign_host", "missing_host"].contains(&code),
     };
     if !is_probe(request) || !is_harmless {
         return Err(refused);

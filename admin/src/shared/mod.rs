@@ -5,6 +5,7 @@
 mod address;
 pub mod api;
 pub mod exact;
+pub mod pass;
 pub mod size;
 pub mod text;
 

@@ -153,7 +153,7 @@ pub async fn visible() -> Result<()> {
         }
 
         times.push(began.elapsed().as_secs_f64() * 1e6);
-        hubs[2].get_pid(&id).ok_or("the child was not visible at its event")?;
+        hubs[2].child(&id).pid().ok_or("the child was not visible at its event")?;
         // Let the cluster become idle, because changes in quick succession are sent as one batch.
         tokio::time::sleep(IDLE).await;
     }

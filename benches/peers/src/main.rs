@@ -2,9 +2,7 @@
 //! builds and runs them.
 //!
 //! Each measurement runs in fresh processes with tokio's default runtime, and prints its figures as `name value` lines.
-//! The code uses only the API of `e686d2e0`, so that it builds against that commit and every later one.
-
-#![allow(deprecated, reason = "the same source builds against earlier commits")]
+//! The code uses only the API of the commit in `.ci/previous-release`, so that it builds against that commit too.
 
 mod calls;
 mod cluster;

@@ -21,7 +21,7 @@ impl Placement {
         let members: Vec<NodeId> = hub.members().iter().map(|member| member.node.clone()).collect();
         let mut pids = Vec::new();
         for n in 0..children {
-            let found = hub.get_pids(&format!("c{n}").parse()?);
+            let found = hub.child(&format!("c{n}").parse()?).pids();
             let [pid] = &found[..] else { return Err(format!("c{n} runs as {found:?}").into()) };
             let needlessly =
                 |old: &&Pid| *old != pid && members.contains(&old.node) && self.members.contains(&pid.node);

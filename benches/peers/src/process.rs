@@ -146,7 +146,7 @@ async fn start(hub: Hub, count: usize) -> Result<f64> {
 /// Waits until all children run on `nodes` nodes and no longer move. Returns the time of the last change.
 fn placed(hub: &Hub, nodes: usize, children: usize) -> Result<f64> {
     let began = Instant::now();
-    let mut counts = hub.copies_by_node();
+    let mut counts = hub.children().copies_by_node();
     let mut changed = now();
     while counts.len() != nodes || counts.values().sum::<usize>() != children || now() < changed + QUIET.as_secs_f64() {
         if began.elapsed() > LIMIT {
@@ -154,7 +154,7 @@ fn placed(hub: &Hub, nodes: usize, children: usize) -> Result<f64> {
         }
 
         std::thread::sleep(POLL);
-        let latest = hub.copies_by_node();
+        let latest = hub.children().copies_by_node();
         if latest != counts {
             counts = latest;
             changed = now();

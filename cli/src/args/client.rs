@@ -20,7 +20,8 @@ pub(crate) struct ClientArgs {
     /// The CA certificate to trust if --admin is https:// [default: the system's]
     #[arg(long, value_name = "FILE", help_heading = COMMON)]
     pub(crate) admin_ca: Option<PathBuf>,
-    /// A file with the token that the node asks for [default: $PROCESS_HUB_TOKEN_FILE]
+    /// A file with the token that the node asks for [default: $PROCESS_HUB_TOKEN_FILE; your own nodes on this machine
+    /// need none]
     #[arg(long, value_name = "FILE", help_heading = COMMON)]
     pub(crate) token_file: Option<PathBuf>,
     /// Print JSON, for programs; errors, too, on standard error
@@ -63,7 +64,7 @@ pub(crate) struct ReadyArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// The admin APIs of nodes that the first cannot ask, because they are cut off or run an older release
+    /// The admin APIs of nodes that the first cannot ask, because they are cut off
     #[arg(value_name = "ADDRESS")]
     pub(crate) others: Vec<String>,
     /// Ask such members at the hosts that they advertise and the port of --admin. They get the token
@@ -334,7 +335,7 @@ pub(crate) struct LabelsArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SettingsArgs {
-    /// Change this setting on all nodes now, such as `migration=hot:handover`. It overrides the nodes' present flags,
+    /// Change this setting on all nodes now, such as `migration=hot`. It overrides the nodes' present flags,
     /// also after restarts
     #[arg(long, value_name = "NAME=VALUE")]
     pub(crate) set: Option<String>,

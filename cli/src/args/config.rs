@@ -24,6 +24,9 @@ use crate::{secret, store};
 pub(crate) const LAYOUT_HINT: &str = "the file has flags first, such as listen = \"127.0.0.1:7401\", and then the tables \
                                  [hub], [hubs.NAME], [membership] and [programs.NAME]";
 
+/// The keys that stored files may have, although they are no flags.
+const RETIRED_KEYS: [&str; 1] = ["forget-leavers"];
+
 /// The contents of a configuration file.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
@@ -34,6 +37,9 @@ pub(crate) struct File {
     pub(crate) hubs: BTreeMap<String, Table>,
     pub(crate) membership: Table,
     pub(crate) programs: AllowList,
+    /// Whether the file has `handover = false`.
+    #[serde(skip)]
+    pub(crate) turns_handover_off: bool,
     /// The flags that the file sets.
     #[serde(skip)]
     flags: BTreeSet<String>,
@@ -84,7 +90,6 @@ pub(crate) fn log_warnings(args: &NodeArgs) {
         ),
         (&["awake-children", "awake-mb"][..], has_store, "without a store"),
         (&["admin-host", "admin-token-file"][..], args.admin != "off", "while `admin` is off"),
-        (&["forget-leavers"][..], false, "any more"),
     ] {
         for flag in flags.iter().filter(|flag| !is_used && args.file.flags.contains(**flag)) {
             tracing::warn!("--config sets `{flag}`, which has no effect {lack}");
@@ -106,6 +111,12 @@ impl Source<'_> {
         let mut values = ValueResolver::default();
         let (mut file, flags) = self.parse(&mut values)?;
         for (key, value) in flags {
+            if RETIRED_KEYS.contains(&key.replace('_', "-").as_str()) {
+                file.warnings
+                    .push(format!("{name} sets `{key}`, which has no effect: remove it"));
+                continue;
+            }
+
             let wrong = |problem: &str| format!("{name}: {key}: {problem}");
             let Some(arg) = self.flag(&key) else {
                 let command = self.command.get_name();
@@ -279,6 +290,7 @@ impl File {
             }
             flag => {
                 let is_on: bool = Scalar::try_from(value)?.0.parse().map_err(|_| "give true or false")?;
+                self.turns_handover_off |= flag == "handover" && !is_on;
                 return Ok(Vec::from_iter(is_on.then(|| format!("--{flag}").into())));
             }
         }

@@ -15,7 +15,8 @@ pub(crate) enum DurableCommand {
     Call {
         #[command(flatten)]
         request: DurableRequest,
-        /// A name for this call. Repeats under the same key get the first reply, and have no further effect
+        /// A name for this call. Repeats under the same key get the first reply, and have no further effect. Another
+        /// message under that key fails
         #[arg(long)]
         key: Option<String>,
     },

@@ -11,7 +11,10 @@ pub(super) const COMMANDS: Groups = &[
         "Work with children",
         &["start", "stop", "call", "subscribe", "ls", "get", "set-metadata", "export", "import", "durable"],
     ),
-    ("Inspect a cluster", &["doctor", "top", "ready", "members", "hubs", "explain", "events", "watch"]),
+    (
+        "Inspect a cluster",
+        &["doctor", "top", "page", "ready", "members", "hubs", "explain", "events", "watch"],
+    ),
     (
         "Steer placement",
         &[

@@ -135,6 +135,8 @@ pub(crate) enum Command {
     Doctor(DoctorArgs),
     /// Show each kind's calls, turns, alarms and attempts a second, with their failures and latency, over all nodes
     Top(TopArgs),
+    /// Print a link that opens a node's live page in a browser
+    Page(ClientArgs),
     /// List the children of a hub, and where they run
     Ls(LsArgs),
     /// Show one child

@@ -47,12 +47,9 @@ pub(crate) struct NodeArgs {
     /// Keep a new hub locked until this many nodes are up. A node that finds a running member joins at once
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_024), help_heading = "Cluster")]
     pub(crate) startup_nodes: u32,
-    /// Has no effect: a node that has left in order stops counting without it
-    #[allow(dead_code, reason = "old command lines have the flag")]
-    #[arg(long, hide = true)]
-    pub(crate) forget_leavers: bool,
 
-    /// A file with the cluster's secret; while you change it, the previous one on a second line
+    /// A file with the cluster's secret; while you change it, the previous one on a second line [default:
+    /// ~/.process-hub/cookie, on loopback only]
     #[arg(long, value_name = "FILE", help_heading = "Security")]
     pub(crate) cookie_file: Option<PathBuf>,
     /// Use mutual TLS, with the files in this directory: from `process-hub certificate`, or cert-manager's
@@ -118,7 +115,7 @@ pub(crate) struct NodeArgs {
     /// separated by commas
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Admin API")]
     pub(crate) admin_host: Vec<String>,
-    /// A file with the token that admin clients must show; needed to serve the admin API beyond loopback
+    /// A file with the token that admin clients must show [default: ~/.process-hub/token, on loopback only]
     #[arg(long, value_name = "FILE", help_heading = "Admin API")]
     pub(crate) admin_token_file: Option<PathBuf>,
 

@@ -10,7 +10,7 @@ use serde_json::json;
 use ureq::http::Uri;
 
 use super::http::{Client, encode_segment};
-use super::{none_if_unknown_route, print_json};
+use super::print_json;
 use crate::api::HubRow;
 use crate::api::checkup::{CheckupRow, HubReport, Report, Reports};
 use crate::args::DoctorArgs;
@@ -67,14 +67,13 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
 /// those without an admin service.
 fn add_peer_reports(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<String>, Vec<String>)> {
     let asked = SystemTime::now();
-    let Reports { reports, silent, without_admin } =
-        none_if_unknown_route(client.get("/v1/checkup/all"))?.unwrap_or_default();
+    let Reports { reports, silent, without_admin } = client.get("/v1/checkup/all")?;
     // Behind a load balancer, another node may have answered, whose clock only this request bounds.
     let collector = reports
         .first()
         .and_then(|first| nodes.iter().find(|node| node.health.node == first.health.node));
     let offset = collector.and_then(|node| node.ahead_ms);
-    let offset = offset.or_else(|| Some(reports.first()?.checkup.as_ref()?.ahead_ms(asked)));
+    let offset = offset.or_else(|| Some(reports.first()?.checkup.ahead_ms(asked)));
     nodes.extend(reports.into_iter().map(|report| {
         let ahead_ms = report
             .ahead_ms
@@ -106,16 +105,13 @@ fn fetch_all_reports(clients: &[Client], nodes: &mut Vec<Report>, failures: &mut
 fn fetch_report(client: &Client) -> Outcome<Report> {
     let health = client.health()?;
     let asked = SystemTime::now();
-    let checkup = none_if_unknown_route::<CheckupRow>(client.get("/v1/checkup"))?;
-    let ahead_ms = checkup.as_ref().map(|checkup| checkup.ahead_ms(asked));
+    let checkup: CheckupRow = client.get("/v1/checkup")?;
+    let ahead_ms = Some(checkup.ahead_ms(asked));
     let hub = |row: HubRow| {
         let path = format!("/v1/hubs/{}", encode_segment(&row.name));
-        let settings = none_if_unknown_route(client.get(&format!("{path}/settings")))?;
-        Ok(HubReport {
-            row,
-            settings,
-            steering: none_if_unknown_route(client.get(&format!("{path}/steering")))?,
-        })
+        let settings = client.get(&format!("{path}/settings"))?;
+        let steering = client.get(&format!("{path}/steering"))?;
+        Ok(HubReport { row, settings, steering })
     };
 
     let hubs = client
@@ -134,10 +130,7 @@ fn unanswered_member_clients(
     without_admin: &[String],
     failures: &mut Failures,
 ) -> Vec<Client> {
-    let known = nodes
-        .iter()
-        .filter_map(|node| node.checkup.as_ref())
-        .flat_map(|checkup| &checkup.addresses);
+    let known = nodes.iter().flat_map(|node| &node.checkup.addresses);
     let known = known.filter(|(name, _)| !without_admin.contains(name));
     let wanted: BTreeMap<_, _> = known
         .filter(|(name, _)| nodes.iter().all(|node| node.health.node != **name))

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::follow::print_events;
 use super::http::encode_segment;
 use super::{
-    HubClient, durable_data, durable_export, durable_messages, durable_retries, durable_search, none_if_unknown_route,
-    print_json, read_message, resolve_hub, selectors,
+    HubClient, durable_data, durable_export, durable_messages, durable_retries, durable_search, print_json,
+    read_message, resolve_hub, selectors,
 };
 use crate::api::durable::{AdoptedRow, IdsRow, KeepKeysBody, KindsRow, MessagesRow, PendingRow, StoredRow};
 use crate::args::{DurableCommand, DurableId, DurableList, DurableRequest, RequestChoice};
@@ -195,9 +195,7 @@ fn show(child: &DurableId) -> Outcome {
         if let Some(error) = error {
             line(format_args!("  error: {error}"));
         }
-        if let Some(id) = id {
-            line(format_args!("  id: {id}"));
-        }
+        line(format_args!("  id: {id}"));
     }
 
     if let Some(count) = &row.unlisted_pending {
@@ -205,8 +203,8 @@ fn show(child: &DurableId) -> Outcome {
     }
 
     if row.unsent > 0 || row.parked > 0 {
-        let page = none_if_unknown_route::<MessagesRow>(hub.get(&format!("{}/messages", path(child))))?;
-        for row in page.iter().flat_map(|page| &page.messages).take(SHOWN) {
+        let page: MessagesRow = hub.get(&format!("{}/messages", path(child)))?;
+        for row in page.messages.iter().take(SHOWN) {
             durable_messages::print("message   ", row);
         }
     }

@@ -69,7 +69,7 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
 }
 
 fn backlog(hub: &HubClient, is_json: bool) -> Outcome {
-    // An older node lacks this route.
+    // If the inspection fails, the backlog is still worth printing.
     let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
     if let Some(flaw) = &flaw {
         warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy"));

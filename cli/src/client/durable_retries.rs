@@ -92,7 +92,7 @@ pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
             let row: StoredRow = hub.get(&path)?;
             unlisted(&row).into_iter().for_each(warn);
             let failed = row.pending.into_iter().filter(|it| it.attempts > 0 || it.error.is_some());
-            failed.filter_map(|it| it.id).collect()
+            failed.map(|it| it.id).collect()
         }
     };
 

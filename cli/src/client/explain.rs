@@ -90,7 +90,7 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
 pub(super) fn explain_timeouts(hub: &HubClient, children: &[NewChild], errors: &[FailureRow]) -> String {
     let reports = LazyCell::new(|| hub.client.get::<Reports>("/v1/checkup/all").unwrap_or_default().reports);
     let missing = |node: &str, program: &str| {
-        let checkup = reports.iter().find(|report| report.health.node == node)?.checkup.as_ref()?;
+        let checkup = &reports.iter().find(|report| report.health.node == node)?.checkup;
         checkup
             .hubs
             .get(&hub.name)?
@@ -197,7 +197,6 @@ fn describe_obstacle(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
             format!("this view awaits the confirmation of {nodes}{}", lease.unwrap_or_default())
         }
         ObstacleRow::Paused => "rebalancing is paused: process-hub resume".to_owned(),
-        ObstacleRow::Held => "it is about to be moved: its copies must be known everywhere first".to_owned(),
         ObstacleRow::Occupied { node } => format!("its copy on {node} has to end first, or to hand its state over"),
         ObstacleRow::BackOff => "it failed on this node, and waits for its next start".to_owned(),
         ObstacleRow::Deferred => {

@@ -12,7 +12,9 @@ pub(super) fn for_command_line(mut error: ErrorRow) -> ErrorRow {
         "child_replication_mismatch" => {
             "name as many nodes as there are copies: --on for each, or nodes in the manifest"
         }
-        "unauthorized" => "show the node's token: --token-file FILE",
+        "unauthorized" => {
+            "show the node's token: --token-file FILE; a node that was given none has its user's, and logs that file"
+        }
         "no_store" => "start the nodes with --store URL",
         "bad_id" if error.hint.contains("force it") => "end it with the separator of your ids, or give --id or --force",
         "timeout" if error.hint.contains("allow more time") => "look them up, and allow more time with --timeout",

@@ -12,8 +12,10 @@ use serde_json::Value;
 use tokio_rustls::rustls;
 use ureq::Agent;
 use ureq::http::Response;
+use ureq::http::request::Builder;
 use ureq::tls::TlsConfig;
 
+use super::access::{Access, Credential};
 use super::{authority, hints};
 use crate::address;
 use crate::api::{ErrorBody, Health, KEEP_ALIVE};
@@ -45,7 +47,7 @@ pub(crate) fn encode_segment(name: &str) -> String {
 pub(crate) struct Client {
     agent: Agent,
     base_url: String,
-    token: Option<Secret>,
+    access: Access,
     idempotency_key: Option<String>,
 }
 
@@ -103,7 +105,12 @@ impl Client {
             Some(tls) => config.tls_config(tls),
             None => config,
         };
-        Client { agent: config.build().into(), base_url: base, token, idempotency_key: None }
+        Client {
+            agent: config.build().into(),
+            base_url: base,
+            access: Access::new(token),
+            idempotency_key: None,
+        }
     }
 
     /// Returns a client for the node at `address`, with the same token and trusted certificate authorities as this
@@ -114,7 +121,7 @@ impl Client {
             return Err(Failure::usage(format!("{address} names no port, or another scheme than {}", self.base_url))
                 .hint("give all nodes as HOST:PORT, or all as https://HOST:PORT"));
         }
-        Ok(Client { base_url: target.url, ..self.clone() })
+        Ok(Client { base_url: target.url, access: self.access.for_peer(), ..self.clone() })
     }
 
     /// A client that sends this key with its requests.
@@ -125,6 +132,11 @@ impl Client {
     /// The base URL of all requests.
     pub(crate) fn base_url(&self) -> &str {
         &self.base_url
+    }
+
+    /// The node's pass, once an answer has shown that the node is this user's.
+    pub(super) fn pass(&self) -> Option<Credential> {
+        self.access.pass()
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, path: &str) -> Outcome<T> {
@@ -160,17 +172,9 @@ impl Client {
 
     /// Opens an event stream and returns its body. The stream has no overall deadline.
     pub(crate) fn stream(&self, path: &str) -> Outcome<ureq::BodyReader<'static>> {
-        let request = self
-            .request("GET", path, "text/event-stream")
-            .body(())
-            .map_err(ureq::Error::Http);
-        let answer = request.and_then(|request| {
-            self.agent.run(
-                self.agent
-                    .configure_request(request)
-                    .timeout_per_read(Some(STREAM_READ_TIMEOUT))
-                    .build(),
-            )
+        let answer = self.exchange("GET", path, "text/event-stream", |request| {
+            let request = self.agent.configure_request(request.body(())?);
+            self.agent.run(request.timeout_per_read(Some(STREAM_READ_TIMEOUT)).build())
         });
 
         let answer = answer.map_err(|error| self.transport_failure(&error, 0))?;
@@ -182,15 +186,33 @@ impl Client {
         Err(self.not_an_admin_api(&"it sends no event stream"))
     }
 
-    fn request(&self, method: &str, path: &str, accept: &str) -> ureq::http::request::Builder {
-        let url = format!("{}{path}", self.base_url);
+    /// Lets `run` complete and send a request. Repeats that once if the answer has revealed the node's pass.
+    fn exchange(
+        &self,
+        method: &str,
+        path: &str,
+        accept: &str,
+        run: impl Fn(Builder) -> Result<Response<ureq::Body>, ureq::Error>,
+    ) -> Result<Response<ureq::Body>, ureq::Error> {
+        let shown = self.access.credential(&self.base_url);
+        let answer = run(self.request(method, path, accept, shown.as_ref()))?;
+        if !self.access.learn(&self.base_url, shown.as_ref(), answer.headers()) {
+            return Ok(answer);
+        }
+
+        run(self.request(method, path, accept, self.access.credential(&self.base_url).as_ref()))
+    }
+
+    fn request(&self, method: &str, path: &str, accept: &str, credential: Option<&Credential>) -> Builder {
+        let base_url = credential.map_or(&self.base_url, |credential| &credential.base_url);
+        let url = format!("{base_url}{path}");
         let mut request = ureq::http::Request::builder().method(method).uri(url).header("accept", accept);
         if let Some(key) = &self.idempotency_key {
             request = request.header("idempotency-key", key);
         }
 
-        match &self.token {
-            Some(token) => request.header("authorization", format!("Bearer {}", token.expose())),
+        match credential {
+            Some(credential) => request.header("authorization", format!("Bearer {}", credential.secret.expose())),
             None => request,
         }
     }
@@ -202,26 +224,24 @@ impl Client {
         body: Option<&impl Serialize>,
         wait: Duration,
     ) -> Outcome<T> {
-        let mut request = self.request(method, path, "application/json");
         let body = body.map(serde_json::to_vec).transpose().map_err(Failure::failed)?;
         let size = body.as_ref().map_or(0, Vec::len);
-        let sent = match body {
-            None => request
-                .body(())
-                .map_err(ureq::Error::Http)
-                .and_then(|request| self.run(request, wait)),
-            Some(body) => {
-                request = request.header("content-type", "application/json");
-                if size > EXPECT_CONTINUE_BYTES {
-                    request = request.header("expect", "100-continue");
-                }
+        if body.is_some() && self.access.is_untried() {
+            // Get the pass first: a node closes the connection of a refused request, perhaps while its body is sent.
+            let probe = |request: Builder| self.run(request.body(())?, TIMEOUT_MARGIN);
+            self.exchange("GET", "/v1/health", "application/json", probe)
+                .map_err(|error| self.transport_failure(&error, 0))?;
+        }
 
-                request
-                    .body(body)
-                    .map_err(ureq::Error::Http)
-                    .and_then(|request| self.run(request, wait))
+        let sent = self.exchange(method, path, "application/json", |mut request| {
+            let Some(body) = &body else { return self.run(request.body(())?, wait) };
+            request = request.header("content-type", "application/json");
+            if size > EXPECT_CONTINUE_BYTES {
+                request = request.header("expect", "100-continue");
             }
-        };
+
+            self.run(request.body(body.as_slice())?, wait)
+        });
 
         let answer = sent.map_err(|error| self.transport_failure(&error, size))?;
         self.read(answer)

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::http::encode_segment;
-use super::{none_if_unknown_route, print_json, resolve_hub, table};
+use super::{print_json, resolve_hub, table};
 use crate::api::{ChildRow, MetadataBody};
 use crate::args::MetadataArgs;
 use crate::failure::{Failure, Outcome};
@@ -28,8 +28,7 @@ pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
     }
 
     let path = format!("/children/{}/metadata", encode_segment(&args.id));
-    let row: ChildRow = none_if_unknown_route(resolve_hub(&args.at)?.post(&path, &body, WAIT))?
-        .ok_or_else(|| Failure::failed("this node's release cannot change metadata").hint("upgrade all nodes first"))?;
+    let row: ChildRow = resolve_hub(&args.at)?.post(&path, &body, WAIT)?;
     if args.at.client.json {
         return print_json(&row);
     }

@@ -1,5 +1,6 @@
 //! The commands that call a running node.
 
+mod access;
 mod authority;
 mod doctor;
 mod durable;
@@ -15,6 +16,7 @@ mod hints;
 pub(crate) mod http;
 mod metadata;
 mod named;
+mod page;
 mod ready;
 mod selectors;
 mod settings;
@@ -43,6 +45,7 @@ pub(crate) use explain::explain;
 pub(crate) use follow::{events, subscribe, watch};
 use http::{Client, encode_segment};
 pub(crate) use metadata::set_metadata;
+pub(crate) use page::page;
 pub(crate) use ready::ready;
 pub(crate) use settings::settings;
 pub(crate) use start::start;
@@ -93,9 +96,10 @@ impl HubClient {
         Ok(hubs.iter().any(|hub| hub.name == self.name && hub.locked))
     }
 
-    /// The numbers of children and of shards, if the hub has shards and the node counts them apart.
+    /// The numbers of children and of shards, if the hub has shards.
     fn shard_counts(&self) -> Outcome<Option<Counts>> {
-        Ok(none_if_unknown_route::<Counts>(self.get("/counts"))?.filter(|counts| counts.shards.nodes.is_some()))
+        let counts: Counts = self.get("/counts")?;
+        Ok(counts.shards.nodes.is_some().then_some(counts))
     }
 
     /// Prints a note that the node's data may be out of date.
@@ -366,12 +370,4 @@ fn to_json(value: &impl Serialize) -> Outcome<Value> {
 
 fn from_json<T: DeserializeOwned>(value: Value) -> Outcome<T> {
     serde_json::from_value(value).map_err(|error| Failure::failed(format!("cannot parse the node's answer: {error}")))
-}
-
-/// Turns an `unknown_route` error into `None`, because a node of an older release may lack the requested route.
-fn none_if_unknown_route<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
-    match answer {
-        Err(failure) if failure.code() == "unknown_route" => Ok(None),
-        answer => answer.map(Some),
-    }
 }

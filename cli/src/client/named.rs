@@ -23,10 +23,9 @@ pub(super) fn resolve_hub_on_node(args: &HubArgs, named: Option<&str>, act: &str
         Some(name) if name == asked => {}
         Some(name) => return Err(wrong_node_error(&client, asked, name, act)),
         None if io::stdin().is_terminal() => confirm(&client, asked, act)?,
-        None => warn(format_args!(
-            "{act} without the name of a node is deprecated; {asked} is taken, which answers at {}",
-            client.base_url()
-        )),
+        None => {
+            warn(format_args!("{act} names no node, so it acts on {asked}, which answers at {}", client.base_url()))
+        }
     }
 
     let hub = args.hub.clone().map_or_else(|| default_hub(&health), Ok)?;

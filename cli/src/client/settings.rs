@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use process_hub_core::config::Migration;
+use process_hub_core::config::{Migration, Partition, spell_out_stored};
 
 use super::named::confirm_risk;
 use super::{HubClient, print_json, resolve_hub, table};
@@ -71,21 +71,40 @@ pub(crate) fn settings(args: &SettingsArgs) -> Outcome {
 
 fn set(hub: &HubClient, change: &str) -> Outcome<SettingsRow> {
     let Some((name, value)) = change.split_once('=') else {
-        return Err(Failure::usage(format!("--set `{change}` has no value")).hint("write it as migration=hot:handover"));
+        return Err(Failure::usage(format!("--set `{change}` has no value")).hint("write it as migration=hot"));
     };
-    let hands_over = |text: &str| text.trim().parse::<Migration>().ok().map(|migration| migration.hands_over());
-    if name.trim() == "migration" && hands_over(value) == Some(false) {
-        let effective = hub.get::<SettingsRow>("/settings")?.effective;
-        if effective.get("migration").and_then(|now| hands_over(now)) == Some(true) {
-            confirm_risk("this value turns `handover` off, so children will lose their states whenever they move")?;
-        }
+
+    // The options go out in full, because a node of another release may have other defaults.
+    let name = name.trim();
+    let value = match (name, value.parse::<Migration>(), value.parse::<Partition>()) {
+        ("migration", Ok(migration), _) => migration_in_full(hub, value, &migration)?,
+        ("partition", _, Ok(partition)) => partition.to_string(),
+        ("partition", _, Err(error)) => return Err(Failure::usage(error)),
+        _ => value.trim().to_owned(),
+    };
+
+    hub.post("/settings", &SettingBody { name: name.to_owned(), value }, Duration::ZERO)
+}
+
+/// The text to send for `migration`, which the operator has written as `value`. Asks before it turns handover off.
+fn migration_in_full(hub: &HubClient, value: &str, migration: &Migration) -> Outcome<String> {
+    let effective = hub.get::<SettingsRow>("/settings")?.effective;
+    if effective
+        .get("redundancy")
+        .is_some_and(|redundancy| redundancy != "singularity")
+    {
+        // Replicas have no handover, so it is no default here.
+        return Ok(value.trim().to_owned());
     }
 
-    hub.post(
-        "/settings",
-        &SettingBody { name: name.trim().to_owned(), value: value.trim().to_owned() },
-        Duration::ZERO,
-    )
+    let present = effective
+        .get("migration")
+        .and_then(|text| spell_out_stored(text).parse::<Migration>().ok());
+    if !migration.hands_over() && present.is_some_and(|present| present.hands_over()) {
+        confirm_risk("this value turns `handover` off, so children will lose their states whenever they move")?;
+    }
+
+    Ok(migration.to_string())
 }
 
 /// Polls the settings until a change is complete or the timeout expires.

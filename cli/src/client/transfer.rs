@@ -1,6 +1,4 @@
 //! `process-hub export` and `import`: a hub's declared children as JSON lines.
-//!
-//! Export uses only routes that every release has, so that it can carry children out of an older cluster.
 
 use std::time::Duration;
 
@@ -88,8 +86,11 @@ fn fetch_declared_children(hub: &HubClient) -> Outcome<Vec<NewChild>> {
 /// Fetches the nodes assigned to each child, whether or not they are up, if the hub is guided (callers choose each
 /// child's nodes). Empty for any other hub.
 fn fetch_guided_mapping(hub: &HubClient, children: &[NewChild]) -> Outcome<Mapping> {
-    let mut is_guided = hub.get::<SteeringRow>("/steering")?.guided;
     let mut mapping = Mapping::new();
+    if !hub.get::<SteeringRow>("/steering")?.guided {
+        return Ok(mapping);
+    }
+
     for child in children {
         let why: ExplanationRow =
             hub.get(&format!("/children/{}/explain", encode_segment(&child.id)))
@@ -99,18 +100,15 @@ fn fetch_guided_mapping(hub: &HubClient, children: &[NewChild]) -> Outcome<Mappi
                         .hint("run the export again; a child may have been stopped meanwhile")
                 })?;
 
-        // Older nodes do not report `guided`; a `Mapping` rule is their only sign of a guided hub.
-        is_guided |= matches!(why.rule, RuleRow::Mapping { .. });
         match why.rule {
             RuleRow::Mapping { nodes } | RuleRow::Assigned { nodes, .. } => {
                 drop(mapping.insert(child.id.clone(), nodes))
             }
-            _ if is_guided => warn(format_args!("child `{}` has no nodes: add them before you import it", child.id)),
-            _ => break,
+            _ => warn(format_args!("child `{}` has no nodes: add them before you import it", child.id)),
         }
     }
 
-    Ok(if is_guided { mapping } else { Mapping::new() })
+    Ok(mapping)
 }
 
 /// Runs `process-hub import`: starts the children of an export that do not exist yet.

@@ -27,10 +27,10 @@ pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let before = children_start(&mut story, &nodes)?;
     let mut watched = calls(&mut story, &nodes, &before)?;
     let after = a_node_joins(&mut story, crew, &mut nodes, &before)?;
-    check_counts(&mut story, &nodes, &mut watched, &before, &after)?;
+    check_counts(&mut story, &nodes, &mut watched, &before)?;
 
     let healed = a_node_dies(&mut story, crew, &mut nodes, &after)?;
-    check_counts(&mut story, &nodes, &mut watched, &after, &healed)?;
+    check_counts(&mut story, &nodes, &mut watched, &after)?;
     everything_stops(&mut story, crew, &nodes, &healed)?;
     story.end();
     Ok(())
@@ -197,20 +197,14 @@ fn everything_stops(story: &mut Story, crew: &mut NodeProcesses, nodes: &[Node],
     all_nodes_leave(story, crew, nodes)
 }
 
-/// Checks the value of each counter in `watched`. A counter that did not move must have kept its count; a restarted
-/// counter must be at 0.
-fn check_counts(
-    story: &mut Story,
-    nodes: &[Node],
-    watched: &mut ExpectedCounts,
-    before: &Placements,
-    after: &Placements,
-) -> Outcome {
-    let mut stayed = 0;
+/// Checks that each counter has kept its value, unless its node has died. Such a counter must be at 0.
+fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut ExpectedCounts, before: &Placements) -> Outcome {
+    let mut kept = 0;
     let mut wrong = Vec::new();
     for (turn, (id, count)) in watched.iter_mut().enumerate() {
-        if before[id] == after[id] {
-            stayed += 1;
+        let (host, _) = &before[id];
+        if nodes.iter().any(|node| node.name == *host) {
+            kept += 1;
         } else {
             *count = 0;
         }
@@ -225,8 +219,8 @@ fn check_counts(
         story.print(line);
     }
 
-    let restarted = watched.len() - stayed;
-    let text = format!("of {} counters, {stayed} stayed and kept their counts, {restarted} restarted", watched.len());
+    let restarted = watched.len() - kept;
+    let text = format!("of {} counters, {kept} kept their counts, {restarted} restarted", watched.len());
     story.check(wrong.is_empty(), &text)
 }
 

@@ -9,10 +9,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use process_hub_codec::user_secrets;
+use tempfile::TempDir;
+
 use super::WAIT_LIMIT;
 use super::network::Network;
 use crate::client::http::Client;
 use crate::failure::{Failure, Outcome};
+use crate::secret;
 
 /// How many of a node's last log lines are kept for a post-mortem.
 const LOG_TAIL_LINES: usize = 15;
@@ -27,6 +31,8 @@ pub(crate) struct NodeProcesses {
     node_flags: Vec<String>,
     logs: BTreeMap<String, Log>,
     verbose: bool,
+    /// Holds the nodes' cookie and token, so that the demo needs no home directory and leaves nothing there.
+    scratch: TempDir,
     interrupted: Arc<AtomicBool>,
 }
 
@@ -45,6 +51,11 @@ pub(crate) struct Node {
 impl NodeProcesses {
     /// Creates an empty crew. From now on, ctrl-c and SIGTERM kill all its nodes before this process exits.
     pub(crate) fn new(verbose: bool) -> Outcome<NodeProcesses> {
+        let scratch = tempfile::tempdir().map_err(|error| {
+            Failure::failed(format!("cannot make a temporary directory: {error}")).hint("name a writable one in TMPDIR")
+        })?;
+        let scratch_path = scratch.path().to_owned();
+
         let running = Running::default();
         let interrupted = Arc::new(AtomicBool::new(false));
         let theirs = running.clone();
@@ -57,6 +68,7 @@ impl NodeProcesses {
             let why = runtime.block_on(async { process_hub_admin::Signals::new().next().await });
             interrupt_flag.store(true, Ordering::SeqCst);
             kill_all(&theirs);
+            let _ = std::fs::remove_dir_all(scratch_path);
 
             // Exit with 128 plus the signal number, following the shell convention.
             let number = match why {
@@ -67,7 +79,14 @@ impl NodeProcesses {
             std::process::exit(128 + number);
         });
 
-        Ok(NodeProcesses { running, node_flags: Vec::new(), logs: BTreeMap::new(), verbose, interrupted })
+        Ok(NodeProcesses {
+            running,
+            node_flags: Vec::new(),
+            logs: BTreeMap::new(),
+            verbose,
+            scratch,
+            interrupted,
+        })
     }
 
     /// Sets extra flags for all nodes started from now on.
@@ -94,6 +113,8 @@ impl NodeProcesses {
         command.args(["node", "--name", name, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--hub", "demo"]);
         command.args(["--cluster", "process-hub-demo", "--leave-timeout", "60", "--until-stdin-closes"]);
         command.args(&self.node_flags).env_remove(crate::store::URL_VARIABLE);
+        let secrets = self.scratch.path().join("secrets");
+        command.env(user_secrets::VARIABLE, &secrets);
 
         for addr in join {
             command.args(["--join", addr]);
@@ -122,7 +143,7 @@ impl NodeProcesses {
             .and_then(ready_line)
             .ok_or_else(|| Failure::failed(format!("{name} did not start")))?;
         let [listen, admin] = ["listen", "admin"].map(|key| field(&ready, key));
-        let client = Client::new(&admin, None)?;
+        let client = Client::new(&admin, Some(secret::token(&secrets.join("token"))?))?;
         let reached_at = advertise.unwrap_or(&listen).to_owned();
         Ok(Node {
             name: name.to_owned(),

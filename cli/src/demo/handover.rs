@@ -19,7 +19,7 @@ use crate::api::steering::DrainedRow;
 use crate::failure::{Failure, Outcome};
 
 const CHILD_COUNT: usize = 60;
-const NODE_FLAGS: [&str; 3] = ["--migration", "hot", "--handover"];
+const NODE_FLAGS: [&str; 2] = ["--migration", "hot"];
 
 pub(super) fn run(crew: &mut NodeProcesses) -> Outcome {
     let mut story = Story::begin("ProcessHub: children move with their state, while they are called");

@@ -7,7 +7,7 @@ use std::net::{Shutdown, TcpStream};
 use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, start_counters};
-use crate::support::http::{Answer, raw};
+use crate::support::http::{Answer, raw, with_token};
 use crate::support::process::{Node, run};
 
 /// Asserts that the body has the API's error format, and returns the status and error code.
@@ -75,7 +75,7 @@ fn every_error_is_json_with_a_code() {
     is(&node.get(&format!("{CHILDREN}?durable=tally")), 404, "no_store");
 
     is(
-        &raw("POST", &format!("{}/v1/hubs/demo/drain", node.admin), &[("process-hub-boot", "1")], None),
+        &with_token("POST", &format!("{}/v1/hubs/demo/drain", node.admin), &[("process-hub-boot", "1")], None),
         409,
         "other_node",
     );
@@ -105,9 +105,9 @@ fn every_error_is_json_with_a_code() {
 
     let url = format!("{}{CHILDREN}", node.admin);
     let as_json = [("content-type", "application/json")];
-    is(&raw("POST", &url, &as_json, Some("{")), 400, "malformed_json");
-    is(&raw("POST", &url, &as_json, Some("")), 400, "malformed_json");
-    is(&raw("POST", &url, &[("content-type", "text/plain")], Some("{}")), 415, "wrong_content_type");
+    is(&with_token("POST", &url, &as_json, Some("{")), 400, "malformed_json");
+    is(&with_token("POST", &url, &as_json, Some("")), 400, "malformed_json");
+    is(&with_token("POST", &url, &[("content-type", "text/plain")], Some("{}")), 415, "wrong_content_type");
     assert_eq!(node.get("/v1/hubs/demo/registry"), (200, json!({})), "nothing of this has started anything");
 }
 
@@ -130,7 +130,7 @@ fn foreign_hosts_and_origins_are_rejected() {
     let node = Node::start("n1", &["--admin-host", "hub.example"]);
     let url = format!("{}/v1/members", node.admin);
     let host = node.admin.strip_prefix("http://").unwrap();
-    let get = |headers: &[(&str, &str)]| raw("GET", &url, headers, None);
+    let get = |headers: &[(&str, &str)]| with_token("GET", &url, headers, None);
     is(&get(&[("host", "evil.example")]), 403, "foreign_host");
     is(&get(&[("origin", "http://evil.example")]), 403, "foreign_origin");
     is(&get(&[("origin", "null")]), 403, "foreign_origin");
@@ -201,24 +201,22 @@ fn the_page_needs_no_token_but_passes_the_other_checks() {
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
 
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
-    let local = Node::start("n2", &[]);
     // Expect `connection: close` for the page: it needs no token, so its requests must not keep connections open and
     // use up the slots that operators need.
     let page = "200 OK|content-security-policy: default-src 'none';|frame-ancestors 'none'|nosniff|connection: close";
-    for (node, request, headers, wanted) in [
-        (&node, "GET /", "localhost", "307 |location: v1/page/"),
-        (&node, "GET /v1/page", "localhost", "307 |location: page/"),
-        (&node, "GET /v1/page/", "localhost", page),
-        (&node, "GET /v1/page/main.js", "localhost", page),
-        (&node, "GET /v1/page/", "evil.example", "foreign_host"),
-        (&node, "GET /v1/page/", "localhost\r\norigin: http://evil.example", "foreign_origin"),
-        (&local, "GET /v1/page/", "localhost\r\nvia: 1.1 proxy", "proxied"),
-        (&node, "POST /v1/page/", "localhost", "unauthorized"),
-        (&node, "GET /v1/page/../hubs", "localhost", "unauthorized"),
-        (&node, "GET /v1/hubs/demo/children", "localhost", "unauthorized"),
-        (&node, "GET /v1/hubs/demo/counts", "localhost", "unauthorized"),
+    for (request, headers, wanted) in [
+        ("GET /", "localhost", "307 |location: v1/page/"),
+        ("GET /v1/page", "localhost", "307 |location: page/"),
+        ("GET /v1/page/", "localhost", page),
+        ("GET /v1/page/main.js", "localhost", page),
+        ("GET /v1/page/", "evil.example", "foreign_host"),
+        ("GET /v1/page/", "localhost\r\norigin: http://evil.example", "foreign_origin"),
+        ("POST /v1/page/", "localhost", "unauthorized"),
+        ("GET /v1/page/../hubs", "localhost", "unauthorized"),
+        ("GET /v1/hubs/demo/children", "localhost", "unauthorized"),
+        ("GET /v1/hubs/demo/counts", "localhost", "unauthorized"),
     ] {
-        let response = answer(node, &format!("{request} HTTP/1.1\r\nhost: {headers}\r\n\r\n"));
+        let response = answer(&node, &format!("{request} HTTP/1.1\r\nhost: {headers}\r\n\r\n"));
         assert!(wanted.split('|').all(|part| response.contains(part)), "{request} {headers}: {response}");
     }
 }

@@ -249,12 +249,3 @@ fn parked_messages_are_listed_redelivered_and_dropped() {
     assert_prints(&node, &["durable", "drop-message", "tally", "s", "--all", "--force"], "1 dropped");
     eventually_prints(&node, &["durable", "messages", "tally"], "no tally has unsent or parked messages");
 }
-
-#[test]
-fn a_node_of_protocol_4_prevents_a_move() {
-    let dir = tempfile::tempdir().unwrap();
-    let [n1, _n2] = cluster_with(["n1", "n2"], &["--store", &url(dir.path(), "store.db"), "--max-protocol", "4"]);
-    fails(&n1, &["move", "--store", &url(dir.path(), "new.db")], 1, "older protocol");
-    fails(&n1, &["import", FIXTURE], 1, "needs record format 3");
-    assert!(client(&n1, &["doctor"]).1.contains("warning rows_held_back"));
-}

@@ -110,7 +110,7 @@ async fn run(flags: &[&str]) -> bool {
 }
 
 /// Probes a new node until it is ready, or says that it will not be. Returns whether it is ready.
-fn passes_probe(node: &Node) -> bool {
+pub(crate) fn passes_probe(node: &Node) -> bool {
     until("the probe has a verdict", || {
         let (status, answer) = node.get("/v1/ready");
         let is_refusal = |code| answer.to_string().contains(code);

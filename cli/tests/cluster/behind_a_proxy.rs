@@ -10,6 +10,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tokio_rustls::rustls::{ServerConfig, crypto};
 
+use crate::support::http::bearer;
 use crate::support::process::{Node, run_with};
 
 /// Starts a TLS proxy for `node`'s admin API that runs until the process exits. Returns its URL and PEM certificate.
@@ -57,8 +58,9 @@ fn commands_verify_the_proxy_certificate() {
     let plain = write("plain.pem", &certificate);
     let wrong = write("wrong.pem", &generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap().cert.pem());
     let empty = write("empty.pem", "");
+    let token = write("token", bearer().trim_start_matches("Bearer "));
     let members = |admin: &str, args: &[&str], system: &str| {
-        let output = run_with(&[&["members", "--admin", admin], args].concat(), |command| {
+        let output = run_with(&[&["members", "--admin", admin, "--token-file", &token], args].concat(), |command| {
             command.env("SSL_CERT_FILE", system);
         });
         (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())

@@ -21,7 +21,7 @@ const WORKERS: usize = 9;
 const ALL_CHILDREN: usize = 2 * WORKERS;
 const SHORT_JOBS: u64 = 10;
 
-/// A worker reports each job to its clerk by a call, and the clerk sends a receipt by a confirmed cast.
+/// A worker reports each job to its clerk by a call, and the clerk sends a receipt by a cast.
 #[derive(Clone, Default, Serialize, Deserialize)]
 struct Colleague {
     jobs: u64,
@@ -89,7 +89,7 @@ impl Child for Colleague {
 }
 
 fn colleague(hub: &Hub, id: &str) -> ChildRef<Colleague> {
-    ChildRef::with_backpressure(hub.child_ref(id).unwrap().with_timeout(WAIT_TIMEOUT))
+    hub.child_ref(id).unwrap().with_timeout(WAIT_TIMEOUT)
 }
 
 /// If this process was started as a node, runs the node and then exits.

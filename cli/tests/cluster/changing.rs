@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use process_hub_core::wire::PROTOCOL;
+use process_hub_core::wire::VERSIONS;
 
 use crate::support::cluster::{meet, start_counters};
 use crate::support::process::{Node, PROGRAM};
@@ -88,9 +88,9 @@ fn documented_upgrade_commands_work() {
     cluster.counts(COUNT, 1);
 
     for command in &hold_back {
-        cluster.run("n3", &command.replace("$PREVIOUS", &(PROTOCOL - 1).to_string()));
+        cluster.run("n3", &command.replace("$PREVIOUS", &VERSIONS.start().to_string()));
     }
-    assert_eq!(cluster.named("n1").unwrap().get("/v1/members").1[2]["protocol"], PROTOCOL - 1);
+    assert_eq!(cluster.named("n1").unwrap().get("/v1/members").1[2]["protocol"], *VERSIONS.start());
     cluster.run_all("n4", &rename);
     cluster.counts(COUNT, 2);
 

@@ -7,20 +7,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::backup::{HUB, alone, call, fails, reaches, url};
+use crate::backup::{alone, call, fails, reaches, url};
 use crate::support::process::{Node, PROGRAM, assert_prints, client, run_with};
-use crate::support::{until, when};
 
 /// `a` holds 3 and has a log; `s` has two parked messages in rows.
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/durable-export-2.jsonl");
 const ADD: &str = r#"{"add":1}"#;
-
-fn await_protocol_6(node: &Node) {
-    until("the node can erase", || {
-        let answer = node.post(&format!("{HUB}/erase/tally"), &json!({"prefix": "none:", "confirmed": true}));
-        when(answer.0 == 200, answer)
-    });
-}
 
 fn json_lines(node: &Node, args: &[&str]) -> Vec<Value> {
     let (status, printed) = client(node, &[&["durable"], args].concat());
@@ -33,7 +25,6 @@ fn a_job_skips_strangers_and_repeats_no_effect() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
     let list = dir.path().join("ids");
-    await_protocol_6(&node);
     let odd = "t:\"%/\u{202e}é";
     for id in ["t:a", "t:b", odd] {
         call(&node, id, &json!({"add": 1}));
@@ -99,7 +90,6 @@ fn a_closed_pipe_ends_a_listing_quietly_and_lets_a_job_finish() {
 fn an_erasure_shows_its_children_first_and_spares_their_neighbours() {
     let dir = tempfile::tempdir().unwrap();
     let node = alone(dir.path());
-    await_protocol_6(&node);
     assert_prints(&node, &["durable", "import", FIXTURE], "3 imported");
     call(&node, "a2", &json!({"add": 1}));
     let first = json!({"log": "lines", "number": 1, "value": "hello", "version": 0});
@@ -192,7 +182,6 @@ fn list_repair_and_erase(count: usize) -> [Cost; 3] {
         let node =
             Node::start_by(program(), "n1", &["--store", &url(dir.path(), "store.db"), "--set", "first_start=true"]);
         node.ready();
-        await_protocol_6(&node);
         node
     };
     // Another process does the import, so that its memory does not count.

@@ -27,7 +27,7 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
             .map(|key| ("idempotency-key", *key))
             .chain([("content-type", "application/json")])
             .collect();
-        http::raw("POST", &format!("{}{TALLY}/a%2Fb/call", node.admin), &headers, Some(body))
+        http::with_token("POST", &format!("{}{TALLY}/a%2Fb/call", node.admin), &headers, Some(body))
     };
 
     let node = on(dir.path());
@@ -77,33 +77,62 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
     assert!(!dir.path().join("store.db-wal").exists(), "after a stop, the file alone holds everything");
 }
 
+/// Each store has 30 keys, such as `"a\\1"`, under the literal text of their headers. The first has them in a record of
+/// format 2, and the second partly in rows. They do not expire, since a store's clock follows a jump only after a day.
 #[test]
-fn a_key_with_escapes_is_found_after_the_upgrade_to_protocol_6() {
-    let dir = tempfile::tempdir().unwrap();
+fn stores_with_a_lower_mark_keep_their_keys_and_get_the_mark() {
     let add = |node: &Node, key: &str| {
         let headers = [("idempotency-key", key), ("content-type", "application/json")];
         let url = format!("{}{TALLY}/a/call?timeout_ms=60000", node.admin);
-        http::raw("POST", &url, &headers, Some(r#"{"add":1}"#)).1["value"].clone()
+        http::with_token("POST", &url, &headers, Some(r#"{"add":1}"#)).1["value"].clone()
     };
 
-    let store = format!("sqlite:{}", dir.path().join("store.db").display());
-    let old = Node::start("n1", &["--store", &store, "--set", "first_start=true", "--max-protocol", "5"]);
-    // The first keys move to rows.
-    let keys: Vec<_> = (1..=30).map(|number| format!(r#""a\\{number}""#)).collect();
-    for (key, value) in keys.iter().zip(1..) {
-        assert_eq!(add(&old, key), value);
-    }
+    for fixture in ["store-1-mark-0.sqlite", "store-1-mark-3.sqlite"] {
+        let dir = tempfile::tempdir().unwrap();
+        let store = dir.path().join("store.db");
+        std::fs::copy(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data").join(fixture), &store).unwrap();
 
-    old.kill();
+        let node = on(dir.path());
+        assert_eq!(add(&node, "first"), 31, "{fixture}");
+        for number in 1..=30 {
+            assert_eq!(add(&node, &format!(r#""a\\{number}""#)), number, "{fixture}");
+        }
+
+        // The literal text of the second key is the name of the first.
+        assert_eq!([r"b\\c", r#""b\\c""#, r"b\c"].map(|key| add(&node, key)), [32, 33, 33]);
+
+        node.kill();
+        let (control, at) = control_record(&store);
+        assert_eq!(control[at], 4, "{fixture}");
+    }
+}
+
+/// The body of the hub's control record, and the position of the store's mark in it.
+fn control_record(store: &Path) -> (Vec<u8>, usize) {
+    let database = rusqlite::Connection::open(store).unwrap();
+    let select = "SELECT body FROM process_hub_children WHERE id = 'control'";
+    let body: Vec<u8> = database.query_row(select, [], |row| row.get(0)).unwrap();
+    let field = b"format";
+    let at = body.windows(field.len()).position(|name| name == field).unwrap();
+    (body, at + field.len())
+}
+
+#[test]
+fn a_store_with_a_later_mark_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = dir.path().join("store.db");
     let node = on(dir.path());
-    assert_eq!(add(&node, "first"), 31);
+    node.ready();
+    node.kill();
 
-    for (key, value) in keys.iter().zip(1..) {
-        assert_eq!(add(&node, key), value, "{key}");
-    }
+    let (mut control, at) = control_record(&store);
+    control[at] += 1;
+    let update = "UPDATE process_hub_children SET body = ? WHERE id = 'control'";
+    rusqlite::Connection::open(&store).unwrap().execute(update, [control]).unwrap();
 
-    // The older name of the second key is today's name of the first.
-    assert_eq!([r"b\\c", r#""b\\c""#, r"b\c"].map(|key| add(&node, key)), [32, 33, 33]);
+    let node = on(dir.path());
+    node.logs(&["WARN", "node_too_old"]);
+    assert!(crate::health::faults(&node).contains("node_too_old"));
 }
 
 #[test]
@@ -135,13 +164,16 @@ fn an_export_of_format_1_is_imported_whole() {
     );
     assert_prints(&node, &["durable", "import", FIXTURE], "0 imported, 2 existed");
 
-    let (status, mut exported) = client(&node, &["durable", "export"]);
-    // A seal takes 16 characters before its record.
-    while let Some(at) = exported.find(r#":"UEhQ"#) {
-        exported.replace_range(at + 2..at + 18, "");
-    }
+    // An export has today's formats, so compare its children in a second store, and not its bytes.
+    let (status, exported) = client(&node, &["durable", "export"]);
+    assert!(status == 0 && exported.starts_with(r#"{"durable_export":2}"#), "{exported}");
+    let second_dir = tempfile::tempdir().unwrap();
+    let second = on(second_dir.path());
+    std::fs::write(&copy, exported).unwrap();
+    assert_prints(&second, &["durable", "import", copy.to_str().unwrap()], "2 imported");
+    assert_eq!(client(&second, &["durable", "import", FIXTURE]), (0, "0 imported, 2 existed\n".to_owned()));
+    assert_prints(&second, &["durable", "show", "tally", "b"], "alarm     later-1: in ");
 
-    assert_eq!((status, exported), (0, fixture.replace("export\":1", "export\":2")));
     assert_eq!(client(&node, &["durable", "list", "tally"]), (0, "a\nb\n".to_owned()));
     assert_eq!(client(&node, &["durable", "list", "tally", "--after", "a", "--json"]), (0, "\"b\"\n".to_owned()));
     assert_prints(&node, &["durable", "show", "tally", "b"], "alarm     later-1: in ");

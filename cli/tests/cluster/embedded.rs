@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::support::http::{BEARER, raw, refused, text};
+use crate::support::http::{bearer, raw, refused, text};
 use crate::support::process::run;
 use crate::support::{until, when};
 
@@ -109,7 +109,11 @@ async fn commands_work_against_a_users_listener() {
     assert_prints(r#"call copy {"type":"put","item":1}"#, &at, r#"[1,"inf"]"#);
 
     let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
-    let mut stream = agent.get(format!("{url}/v1/hubs/shop/events")).call().unwrap();
+    let mut stream = agent
+        .get(format!("{url}/v1/hubs/shop/events"))
+        .header("authorization", bearer())
+        .call()
+        .unwrap();
     server.stop().await;
     assert!(stream.body_mut().read_to_string().unwrap().starts_with("data: "), "the stream ends with the server");
     assert!(node.is_alive());
@@ -123,7 +127,7 @@ async fn token_guards_only_the_admin_routes() {
     assert!(matches!(admin().token("short").router::<()>(), Err(AdminError::TokenNeeded)));
     assert!(matches!(admin().token("\n").router::<()>(), Err(AdminError::BadToken)));
 
-    let token = BEARER.trim_start_matches("Bearer ");
+    let token = bearer().trim_start_matches("Bearer ");
     let guarded = admin().token(token);
     assert!(!format!("{guarded:?}").contains(token));
     let probes = guarded.probes();

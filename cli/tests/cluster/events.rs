@@ -116,9 +116,8 @@ fn streams_leave_room_for_other_requests() {
 
     let open = |_| {
         let mut stream = TcpStream::connect(node.admin.trim_start_matches("http://")).unwrap();
-        stream
-            .write_all(b"GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n")
-            .unwrap();
+        let head = format!("host: localhost\r\nauthorization: {}", crate::support::http::bearer());
+        write!(stream, "GET /v1/hubs/demo/events HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
         assert_eq!(BufReader::new(&stream).lines().next().unwrap().unwrap(), "HTTP/1.1 200 OK");
         stream
     };

@@ -82,7 +82,7 @@ fn certificates_may_have_the_names_of_cert_manager() {
     let n1 = Node::start("n1", &["--tls", &dir]);
 
     // When both are in one directory, the files from `process-hub certificate` have priority over cert-manager's (such
-    // as `tls.crt`). Older releases did not read cert-manager's files.
+    // as `tls.crt`).
     let both = certificates.make("n2");
     std::fs::write(Path::new(&both).join("tls.crt"), "of another service").unwrap();
     let n2 = Node::start("n2", &["--tls", &both, "--join", &n1.listen]);
@@ -133,6 +133,18 @@ fn flags_come_from_the_file_and_the_command_line_overrides_them() {
     assert_eq!((&own["weight"], &own["labels"]), (&json!(2), &json!(["7", "ssd"])));
     let settings = &node.get("/v1/hubs/orders/settings").1["effective"];
     assert_eq!((&settings["migration"], &settings["synchronization"]), (&json!("hot:handover"), &json!("gossip")));
+}
+
+#[test]
+fn a_file_that_turns_handover_off_or_names_a_bare_quorum_keeps_its_meaning() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = write(dir.path(), "config.toml", "handover = false\nmigration = 'hot'\npartition = 'majority'\n");
+    let node = Node::start("n1", &["--config", &config, "--set", "first_start=true"]);
+    node.ready();
+
+    let settings = &node.get("/v1/hubs/demo/settings").1["effective"];
+    assert_eq!(settings["migration"], "hot:handover=false");
+    assert_eq!(settings["partition"], "majority:initial_cluster_size=1");
 }
 
 #[test]

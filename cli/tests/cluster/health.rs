@@ -11,7 +11,7 @@ use process_hub_tcp::admin::Admin;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{CHILDREN, agreed, cluster, meet, sees, settled, start_counters};
+use crate::support::cluster::{CHILDREN, agreed, cluster_with, meet, sees, settled, start_counters};
 use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{http, ports, until, when};
 
@@ -134,7 +134,7 @@ fn a_roll_a_cold_start_and_a_scale_down_raise_no_false_alarm() {
 
 #[test]
 fn unused_handover_callbacks_are_reported_and_their_losses_counted() {
-    let [n1, n2] = cluster(["n1", "n2"]);
+    let [n1, n2] = cluster_with(["n1", "n2"], &["--migration", "cold:handover=false"]);
     start_counters(&n1, "c", 20);
 
     let on_n2 = settled(&[&n1, &n2], 20).values().filter(|(at, _)| at == "n2").count();
@@ -149,26 +149,6 @@ fn unused_handover_callbacks_are_reported_and_their_losses_counted() {
     settled(&[&n1, &n2], 20);
     let before = n2.log().len();
     assert!(stop(n2)[before..].iter().any(|line| line.contains("lost their states")), "a leave loses states too");
-}
-
-#[test]
-fn an_old_node_past_the_point_of_no_return_is_reported() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = format!("sqlite:{}", dir.path().join("store.db").display());
-    let n1 = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
-    n1.ready();
-
-    let _n2 = Node::start("n2", &["--store", &store, "--join", &n1.listen, "--max-protocol", "5"]);
-    doctor_reports(&n1, &["warning node_too_old", "speak an older one: n2"]);
-    n1.logs(&["WARN", "node_too_old"]);
-}
-
-#[test]
-fn a_member_that_cannot_be_checked_fails_the_doctor() {
-    let n1 = Node::start("n1", &[]);
-    let _n2 = Node::start("n2", &["--join", &n1.listen, "--max-protocol", "4"]);
-    doctor_reports(&n1, &["warning unchecked"]);
-    assert!(!metrics(&n1).contains("unchecked"), "n2 exports its own findings");
 }
 
 /// Hangs in `start` if its argument is true. Each message sends the child 1,100 casts, and then hangs.
@@ -187,7 +167,7 @@ impl Child for Hanging {
     async fn handle(&mut self, _: u8, ctx: &mut Context<Self>) {
         let own = ctx.hub().child(ctx.id()).typed::<Self>();
         for _ in 0..1_100 {
-            own.cast(0).await.unwrap();
+            own.cast_or_drop(0).await.unwrap();
         }
         pending().await
     }

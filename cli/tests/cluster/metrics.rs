@@ -193,7 +193,7 @@ fn metrics_match_the_operations_performed() {
 fn metrics_route_requires_the_token() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("token");
-    fs::write(&file, http::BEARER.trim_start_matches("Bearer ")).unwrap();
+    fs::write(&file, http::bearer().trim_start_matches("Bearer ")).unwrap();
 
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
     let answer = http::raw("GET", &format!("{}/metrics", node.admin), &[], None);

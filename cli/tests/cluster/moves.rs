@@ -13,9 +13,9 @@ use crate::support::{until, when};
 
 const CALLERS: usize = 2;
 
-fn move_once(old: &str, new: &str, flags: &[&str]) {
+fn move_once(old: &str, new: &str) {
     let mut doors = Doors::new(&["n1", "n2"]);
-    let [n1, n2] = [0, 1].map(|at| doors.start(at, &[&["--store", old], flags].concat()));
+    let [n1, n2] = [0, 1].map(|at| doors.start(at, &["--store", old]));
     meet(&[&n1, &n2]);
     for node in [&n1, &n2] {
         until("the node serves", || when(node.get("/v1/ready/durable").0 == 200, ()));
@@ -63,7 +63,7 @@ fn move_once(old: &str, new: &str, flags: &[&str]) {
 fn move_repeatedly(store: impl Fn(&str) -> Option<String>) {
     for number in 0..std::env::var("MOVES").map_or(1, |count| count.parse().unwrap()) {
         let Some((old, new)) = store(&format!("old_{number}")).zip(store(&format!("new_{number}"))) else { return };
-        move_once(&old, &new, &[]);
+        move_once(&old, &new);
     }
 }
 
@@ -77,11 +77,4 @@ fn a_move_from_sqlite_loses_no_call_of_a_cut_off_node() {
 #[test]
 fn a_move_from_postgres_loses_no_call_of_a_cut_off_node() {
     move_repeatedly(crate::support::new_database);
-}
-
-#[test]
-#[ignore = "long"]
-fn a_move_without_a_fence_waits_for_a_cut_off_node() {
-    let dir = tempfile::tempdir().unwrap();
-    move_once(&url(dir.path(), "old"), &url(dir.path(), "new"), &["--max-protocol", "5"]);
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::cluster::CHILDREN;
-use crate::support::http::raw;
+use crate::support::http::with_token;
 use crate::support::process::{Node, assert_prints, run};
 
 #[test]
@@ -26,7 +26,7 @@ fn numbers_come_back_as_they_were_sent() {
 
     let price = "{\"children\":[{\"id\":\"p\",\"kind\":\"echo\",\"metadata\":{\"price\":449.49106478873813}}]}";
     let headers = [("content-type", "application/json")];
-    assert_eq!(raw("POST", &format!("{}{CHILDREN}", node.admin), &headers, Some(price)).0, 200);
+    assert_eq!(with_token("POST", &format!("{}{CHILDREN}", node.admin), &headers, Some(price)).0, 200);
     let (_, child) = node.get(&format!("{CHILDREN}/p"));
     assert_eq!(child["metadata"]["price"].to_string(), "449.49106478873813");
 }
@@ -44,7 +44,8 @@ fn oversized_integers_are_rejected() {
     );
 
     let headers = [("content-type", "application/json")];
-    let send = |path: &str, body: &str| raw("POST", &format!("{}{CHILDREN}{path}", node.admin), &headers, Some(body));
+    let send =
+        |path: &str, body: &str| with_token("POST", &format!("{}{CHILDREN}{path}", node.admin), &headers, Some(body));
     let metadata = "{\"children\":[{\"id\":\"p\",\"kind\":\"echo\",\"metadata\":{\"n\":18446744073709551616}}]}";
     for (path, body) in [("/e/call", "[1, {\"n\": -9223372036854775809}]"), ("", metadata)] {
         let (status, error) = send(path, body);

@@ -4,12 +4,15 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use driver::core::driver::{Input, Request};
+use driver::core::wire::PROTOCOL;
+use driver::core::wire::record::RecordedStep;
 use driver::record::{Recorded, Segment};
 use driver::saved::{SavedFile, SavedWriter, StateFile};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::backup::{alone, reaches};
+use crate::backup::{alone, reaches, url};
 use crate::health::faults;
 use crate::support::cluster::{CHILDREN, add, agreed, meet};
 use crate::support::process::{Node, assert_prints, run};
@@ -108,22 +111,14 @@ fn old_files_restore_changed_metadata() {
 }
 
 #[test]
-fn marked_lists_vouch_for_absent_nodes() {
-    let change_without_n2 = |fixture: &Path, child: &str| {
-        let (_dir, n1) = restore_alone(fixture, &[]);
+fn old_files_allow_a_change_of_metadata_while_a_node_is_down() {
+    let with_mark = fixtures("vouched").into_iter().map(|fixture| (fixture, "count"));
+    for (fixture, child) in with_mark.chain([(fixtures("moved").remove(0), "c1")]) {
+        let (_dir, n1) = restore_alone(&fixture, &[]);
         agreed(&[&n1], 1);
-        n1.post(&format!("{CHILDREN}/{child}/metadata"), &json!({"set": {"tag": "blue"}}))
-    };
-
-    for fixture in fixtures("vouched") {
-        let (status, answer) = change_without_n2(&fixture, "count");
+        let (status, answer) = n1.post(&format!("{CHILDREN}/{child}/metadata"), &json!({"set": {"tag": "blue"}}));
         assert_eq!(status, 200, "{answer}");
     }
-
-    // The oldest list has no mark, so n2 may be too old for changed metadata.
-    let (status, refusal) = change_without_n2(&fixtures("moved")[0], "c1");
-    assert_eq!(status, 409, "{refusal}");
-    assert!(refusal["error"]["message"].as_str().unwrap().ends_with("n2"), "{refusal}");
 }
 
 #[test]
@@ -153,6 +148,18 @@ fn old_state_files_restore_operators_decisions() {
             when(found == json!([n1, true, "gossip"]), found)
         });
     }
+}
+
+/// The fixture's hub remembers n2, which stays down.
+#[test]
+fn a_new_store_has_rows_and_maintenance_while_a_node_is_down() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = url(dir.path(), "store.db");
+    let (_dir, n1) = restore_alone(&fixtures("moved")[0], &["--store", &store]);
+    n1.ready();
+
+    let with_rows = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/durable-export-2.jsonl");
+    assert_prints(&n1, &["durable", "restore", with_rows], "3 restored");
 }
 
 /// The test repeats no key, because the fixture's keys expire.
@@ -199,6 +206,22 @@ fn old_stores_and_backups_keep_long_queues_and_the_inbox() {
         assert_prints(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
         assert_prints(&node, &["durable", "inbox", "tally", "--retry", "--parked"], "1 retried");
         reaches(&node, "c", if is_backup { 7 } else { 17 });
+    }
+}
+
+#[test]
+fn old_exports_are_imported() {
+    for fixture in fixtures("exports") {
+        let dir = tempfile::tempdir().unwrap();
+        let node = alone(dir.path());
+
+        assert_prints(&node, &["import", fixture.join("children.jsonl").to_str().unwrap()], "");
+        let (_, child) = node.get(&format!("{CHILDREN}/count"));
+        assert_eq!(child["metadata"], json!({"tag": "blue"}));
+        assert_eq!(add(&node, "count", 0), -300);
+
+        assert_prints(&node, &["durable", "import", fixture.join("durable.jsonl").to_str().unwrap()], "");
+        reaches(&node, "keyed", 7);
     }
 }
 
@@ -256,6 +279,21 @@ fn data_files_match_the_newest_fixture() {
     }
 }
 
+/// Whether a step of format 1.3 is still in its wrapper, which looks like a cast or like a membership datagram.
+fn is_envelope(item: &Recorded) -> bool {
+    let mut bytes = Vec::new();
+    match item {
+        Recorded::Step(_, RecordedStep { input: Input::Request { request: Request::Cast { hub, .. }, .. }, .. }) => {
+            hub.as_str() == "envelope"
+        }
+        Recorded::Step(_, RecordedStep { input: Input::Message { message, .. }, .. }) => {
+            message.encode(PROTOCOL, &mut bytes).unwrap();
+            bytes.windows(9).any(|window| window == b"\0envelope")
+        }
+        _ => false,
+    }
+}
+
 /// This build may make different decisions than the build that wrote the record, so the replay may diverge. This build
 /// must still be able to read every recorded step.
 #[test]
@@ -271,6 +309,7 @@ fn flight_records_are_read_to_their_last_step() {
                     "{}: {item:?}",
                     file.display()
                 );
+                assert!(!is_envelope(&item.unwrap()), "{}: step {steps}", file.display());
                 steps += 1;
             }
         }

@@ -117,7 +117,7 @@ fn wait_for_first_quorum(node: &Node) -> usize {
 
 #[test]
 fn static_quorum_locks_the_last_node() {
-    let flags = quorum_flags("static:2");
+    let flags = quorum_flags("static:2:startup_confirm=false");
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &flags);
     start_counters(&n1, "c", 30);
 
@@ -139,7 +139,7 @@ fn static_quorum_locks_the_last_node() {
 /// yet granted it a lease. This is scenario I11 in `simtests/CONFORMANCE.md`.
 #[test]
 fn quorum_lost_before_first_lease_locks() {
-    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &quorum_flags("static:2"));
+    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &quorum_flags("static:2:startup_confirm=false"));
     n2.kill();
     n3.kill();
     is_locked(&n1);

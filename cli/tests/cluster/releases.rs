@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::net::TcpListener;
 
-use crate::support::http::{ask, raw, refused};
+use crate::support::http::{ask, raw, refused, with_token};
 use crate::support::process::run;
 
 const TOKEN: &str = "0123456789abcdef0123456789abcdef";
@@ -110,7 +110,8 @@ async fn repeats_survive_a_release_and_an_operator_ends_requests() {
     let bearer = format!("Bearer {TOKEN}");
     let pay = |[admin, gateway]: &[String; 2], body| {
         let headers = [("idempotency-key", "k"), ("content-type", "application/json"), ("authorization", &bearer)];
-        let by_admin = raw("POST", &format!("{admin}/v1/hubs/shop/durable/till/t/call"), &headers[..2], Some(body));
+        let by_admin =
+            with_token("POST", &format!("{admin}/v1/hubs/shop/durable/till/t/call"), &headers[..2], Some(body));
         [by_admin, raw("POST", &format!("{gateway}/v1/till/t/call/pay"), &headers, Some(body))]
     };
     let (node, urls) = start::<Pay>(&store).await;

@@ -1,8 +1,10 @@
 //! Tests rolling restarts without data directories. Each node restarts as soon as the previous one is ready, and no
 //! child may be lost.
 
-use crate::support::cluster::{add, agreed, cluster_with, start_counters};
-use crate::support::process::{Node, client};
+use rustix::process::Signal;
+
+use crate::support::cluster::{add, agreed, cluster_with, settled, start_counters};
+use crate::support::process::Node;
 use crate::support::{until, when};
 
 const HANDOVER: [&str; 3] = ["--migration", "hot", "--handover"];
@@ -88,12 +90,36 @@ fn five_nodes_roll_with_first_joining_all() {
     nothing_is_lost(["n1", "n2", "n3", "n4", "n5"], First::Joins);
 }
 
+#[test]
+fn a_join_and_a_stop_without_any_flag_reset_no_counter() {
+    let [n1] = cluster_with(["n1"], &[]);
+    start_counters(&n1, "c", 30);
+    let all_count_to = |node: &Node, value: i64| {
+        for n in 0..30 {
+            assert_eq!(add(node, &format!("c{n}"), 1), value, "c{n}");
+        }
+    };
+    all_count_to(&n1, 1);
+
+    let n2 = Node::start("n2", &["--join", &n1.listen]);
+    n2.ready();
+    let hosts = Vec::from_iter(settled(&[&n1, &n2], 30).into_values().map(|(host, _)| host));
+    assert!(["n1", "n2"].iter().all(|name| hosts.iter().any(|host| host == name)), "{hosts:?}");
+    all_count_to(&n2, 2);
+
+    n1.signal(Signal::TERM);
+    let (status, log) = n1.ended();
+    assert!(status.success(), "{log:#?}");
+    all_count_to(&n2, 3);
+}
+
 /// Without handover, moved children lose their state. Each must still run exactly once.
 #[test]
 fn children_that_move_without_their_state_all_run() {
-    let nodes = cluster_with(["n1", "n2"], &[]);
+    let flags = ["--migration", "cold:handover=false"];
+    let nodes = cluster_with(["n1", "n2"], &flags);
     start_counters(&nodes[0], "c", 50);
-    let nodes = roll(nodes, First::Alone, &[]);
+    let nodes = roll(nodes, First::Alone, &flags);
     agreed(&nodes.each_ref(), 50);
 }
 
@@ -124,21 +150,4 @@ fn shared_manifest_restarts_no_running_child() {
     for id in &ids {
         assert_eq!(add(&n2, id, 1), 8, "{id} was restarted");
     }
-}
-
-/// A node that cannot adopt the hub's settings never reports ready. That halts a rollout that would otherwise lose all
-/// children.
-#[test]
-fn mismatched_shared_setting_blocks_readiness() {
-    let [n1, n2] = cluster_with(["n1", "n2"], &[]);
-    start_counters(&n1, "c", 20);
-
-    let n1 = n1.restart(&["--redundancy", "replication:2", "--max-protocol", "2", "--join", &n2.listen]);
-    until("n1 says why it is not ready", || {
-        let answer = n1.get("/v1/ready");
-        when(answer.1["error"]["code"] == "config_mismatch", answer)
-    });
-    assert_eq!(client(&n1, &["ready"]).0, 1);
-    assert_eq!(n2.get("/v1/ready").0, 200);
-    assert_eq!(agreed(&[&n2], 20).len(), 20);
 }

@@ -1,14 +1,15 @@
 //! Tests changing settings node by node: no child is lost, and nodes report incompatible settings.
 
+use std::sync::Arc;
+
+use driver::core::strategy::{Candidate, Distribute};
+use driver::{ChildSpec, Distributor, HubConfig, NodeHandle, NodeId};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{add, agreed, cluster, cluster_with, meet, settled, start_counters, with_state};
+use crate::support::cluster::{add, agreed, cluster, meet, settled, start_counters};
 use crate::support::process::{Node, client, eventually_prints};
 use crate::support::{until, when};
-
-/// Limits a node to protocol version 2, in which it cannot adopt other nodes' settings.
-const FIXED: [&str; 2] = ["--max-protocol", "2"];
 
 /// Stops `node` gracefully, then restarts it at the same address with `args`, joining `others`.
 fn restart(node: Node, others: &[&Node], args: &[&str]) -> Node {
@@ -64,14 +65,15 @@ fn settings_show_pending_and_apply_everywhere() {
     let before = settled(&[&n1, &n2, &n3], 20);
     until("n2 knows the wish", || {
         let (_, settings) = n2.get("/v1/hubs/demo/settings");
-        when(settings["waiting"] == json!({"n1": {"migration": "hot"}}), settings)
+        when(settings["waiting"] == json!({"n1": {"migration": "hot:handover"}}), settings)
     });
-    eventually_prints(&n1, &["settings"], "hot by n1");
+    eventually_prints(&n1, &["settings"], "hot:handover by n1");
     eventually_prints(&n1, &["settings"], "this node's wish waits, because other settings are wished by n2, n3");
 
     for (change, status, words) in [
-        ("partition", 2, "write it as migration=hot:handover"),
+        ("partition", 2, "write it as migration=hot"),
         ("max_restarts=5", 1, "restart the nodes with it"),
+        ("partition=majority", 2, "add the number of nodes"),
         ("partition=majority:7", 1, "start more nodes first"),
         ("partition=majority:3", 0, "changed on all nodes"),
     ] {
@@ -83,64 +85,81 @@ fn settings_show_pending_and_apply_everywhere() {
         assert_eq!(settings["effective"]["partition"], "majority:initial_cluster_size=3");
     }
     assert_eq!(agreed(&[&n1, &n2, &n3], 20), before);
+
+    let order = |value| n2.post("/v1/hubs/demo/settings", &json!({"name": "partition", "value": value}));
+    let (status, refusal) = order("majority");
+    assert!(status == 400 && refusal.to_string().contains("add the number of nodes"), "{status} {refusal}");
+    until("the static quorum is in effect", || {
+        let (_, settings) = order("static:2");
+        when(settings["effective"]["partition"] == "static:2:startup-confirm", settings)
+    });
+}
+
+/// A custom distribution, which the program therefore cannot adopt.
+struct First;
+
+impl Distribute for First {
+    fn name(&self) -> &str {
+        "first"
+    }
+
+    fn owners(&self, _: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
+        members.iter().take(1).map(|member| member.node.clone()).collect()
+    }
+}
+
+impl Distributor for First {}
+
+/// Starts a node of a user's program, whose hub has the distribution [`First`].
+async fn custom_node(name: &str, join: Option<&str>) -> NodeHandle {
+    let node = process_hub_tcp::Node::builder(name).listen("127.0.0.1:0").join(join);
+    let node = node.start().await.unwrap();
+    let hub = node.hub(HubConfig::new("demo".parse().unwrap())).distribution(Arc::new(First));
+    hub.start().await.unwrap().ready().await.unwrap();
+    node
+}
+
+/// Such a node is never ready. That halts a roll that would otherwise lose all children.
+#[test]
+fn a_node_that_cannot_adopt_the_settings_reports_them() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let n1 = runtime.block_on(custom_node("n1", None));
+    let join = n1.listens_at().to_string();
+    let _n2 = runtime.block_on(custom_node("n2", Some(&join)));
+
+    let n3 = Node::start("n3", &["--join", &join]);
+    logs_error(&n3, &["distribution is", "first", "n1"]);
+    until("n3 says why it is not ready", || {
+        let answer = n3.get("/v1/ready");
+        when(answer.1["error"]["code"] == "config_mismatch", answer)
+    });
+    assert_eq!(client(&n3, &["ready"]).0, 1);
+    eventually_prints(&n3, &["members"], "n1 does not share hub demo with this node: distribution is");
+    eventually_prints(&n3, &["hubs"], "n1 has other settings and does not share it: distribution is");
+
+    let differences = n3.get("/v1/hubs").1[0]["other_settings"]["n1"].clone();
+    assert_eq!(differences[0]["setting"], "distribution");
+    assert_eq!(n3.get("/v1/members").1[0]["other_settings"], json!({ "demo": differences }));
 }
 
 #[test]
-fn settings_mismatch_is_reported_without_loss() {
-    let [mut n1, mut n2, mut n3] = cluster_with(["n1", "n2", "n3"], &["--leave-timeout", "600"]);
+fn the_last_host_leaves_once_another_node_can_take_its_children() {
+    let mut n1 = Node::start("n1", &["--leave-timeout", "600"]);
     start_counters(&n1, "c", 50);
-    agreed(&[&n1, &n2, &n3], 50);
-    let changed = [FIXED, ["--migration", "hot"]].concat();
-    n1 = restart(n1, &[&n2, &n3], &changed);
-    logs_error(&n1, &["migration is hot here and cold there", "n2"]);
-    logs_error(&n2, &["migration is cold here and hot there", "n1"]);
-    eventually_prints(
-        &n1,
-        &["members"],
-        "n2 does not share hub demo with this node: migration is hot here and cold there",
-    );
-    eventually_prints(
-        &n2,
-        &["hubs"],
-        "n1 has other settings and does not share it: migration is cold here and hot there",
-    );
-    eventually_prints(&n3, &["explain", "c7"], "n1 does not share the hub");
-    let differs = json!([{"setting": "migration", "here": "cold", "there": "hot"}]);
-    let (_, members) = n2.get("/v1/members");
-    let row = members
-        .as_array()
-        .unwrap()
-        .iter()
-        .find(|row| row["name"] == "n1")
-        .cloned()
-        .unwrap();
-    assert_eq!(row["other_settings"], json!({ "demo": differs }));
-    assert_eq!(n2.get("/v1/hubs").1[0]["other_settings"], json!({ "n1": differs }));
+    let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
+    meet(&[&n1, &n2]);
 
-    n2 = restart(n2, &[&n1, &n3], &changed);
-    sees_up(&n3, 3);
-    logs_error(&n3, &["do not share this hub", "n2"]);
-    // n3 is the last node that has the children, so it refuses to leave.
-    n3.signal(Signal::TERM);
-    logs_error(&n3, &["not leaving", "50 children of hub `demo` would end", "a second signal"]);
-    assert!(n3.runs());
-    assert_eq!((children(&n3), add(&n3, "c7", 2)), (json!(50), 2));
-    let (status, printed) = client(&n3, &["leave-hub"]);
+    n1.signal(Signal::TERM);
+    logs_error(&n1, &["not leaving", "50 children of hub `demo` would end", "a second signal"]);
+    assert!(n1.runs());
+    assert_eq!((children(&n1), add(&n1, "c7", 2)), (json!(50), 2));
+    let (status, printed) = client(&n1, &["leave-hub", "n1"]);
     assert!(status == 1 && printed.contains("50 children") && printed.contains("--force"), "{printed}");
 
-    // Roll back the change. n3 leaves as soon as a node with matching settings takes over its children.
-    n1 = restart(n1, &[&n2, &n3], &[]);
-    let (status, log) = n3.ended();
+    let n3 = Node::start("n3", &["--join", &n1.listen]);
+    let (status, log) = n1.ended();
     assert!(status.success(), "{log:#?}");
-    until("they are there", || when(children(&n1) == 50, children(&n1)));
-    drop(n2);
-}
-
-fn sees_up(node: &Node, count: usize) {
-    until(&format!("{} sees {count} nodes", node.name), || {
-        let up = with_state(node, "up");
-        when(up.len() == count, up)
-    });
+    agreed(&[&n2, &n3], 50);
 }
 
 #[test]
@@ -174,11 +193,10 @@ fn saved_children_return_with_their_node() {
     let n1 = Node::start("n1", &disk);
     start_counters(&n1, "c", 20);
 
-    let n2 = Node::start("n2", &[&FIXED[..], &["--join", &n1.listen, "--redundancy", "replication:2"]].concat());
-    sees_up(&n1, 2);
-    logs_error(&n1, &["redundancy is singularity here and replication:2 there"]);
+    let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
+    meet(&[&n1, &n2]);
     n1.signal(Signal::TERM);
-    logs_error(&n1, &["not leaving", "20 children", "n2 has other settings"]);
+    logs_error(&n1, &["not leaving", "20 children", "n2 has weight 0"]);
     n1.signal_again();
 
     let (status, log) = n1.ended();
@@ -196,13 +214,12 @@ fn saved_children_return_with_their_node() {
 
 /// When a service manager stops all nodes, they must all exit, even a node that at first refused to leave.
 #[test]
-fn mismatched_nodes_can_all_leave() {
+fn a_node_that_refuses_to_leave_goes_last() {
     let n1 = Node::start("n1", &[]);
     start_counters(&n1, "c", 5);
 
-    let n2 = Node::start("n2", &[&FIXED[..], &["--join", &n1.listen, "--migration", "hot"]].concat());
-    sees_up(&n1, 2);
-    logs_error(&n1, &["do not share this hub"]);
+    let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
+    meet(&[&n1, &n2]);
     n1.signal(Signal::TERM);
     logs_error(&n1, &["not leaving"]);
     n2.signal(Signal::TERM);

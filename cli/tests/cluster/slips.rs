@@ -71,7 +71,7 @@ fn only_force_ends_a_child_that_cannot_move() {
 
 #[test]
 fn a_reset_does_not_lock_a_serving_hub() {
-    let node = Node::start("n1", &["--partition", "majority", "--set", "first_start=true"]);
+    let node = Node::start("n1", &["--partition", "majority:1", "--set", "first_start=true"]);
     node.ready();
     fails(&node, &["reset-cluster-size", "11"], "would lock hub `demo`");
     start_counters(&node, "c", 1);
@@ -91,7 +91,7 @@ fn a_terminal_must_confirm_an_act_that_loses_states() {
     add(&node, "tied", 7);
     for (line, words) in [
         ("set-labels --node n1 gpu", "such as tied"),
-        ("settings --set migration=hot", "turns `handover` off"),
+        ("settings --set migration=hot:handover=false", "turns `handover` off"),
         ("leave-hub n1", "no other node"),
     ] {
         let (status, printed) = crate::target_node::at_a_terminal(&node, line, "");
@@ -105,8 +105,8 @@ fn a_terminal_must_confirm_an_act_that_loses_states() {
 #[test]
 fn quorums_that_protect_nothing_warn_at_the_start() {
     for (flags, words) in [
-        (&["--partition=majority"][..], "majority:N"),
-        (&["--partition=static:2"], "startup-confirm"),
+        (&["--partition=majority:1"][..], "majority:N"),
+        (&["--partition=static:2:startup_confirm=false"], "startup-confirm"),
         (&["--partition=majority:3", "--set=first_start=true"], "remove `first_start`"),
     ] {
         Node::start("n1", flags).logs(&["WARN", words]);

@@ -83,9 +83,9 @@ fn a_node_is_steered_by_its_name() {
     assert_prints(&n2, &["set-weight", "n2", "3"], "n2 has weight 3");
     assert_prints(&n2, &["set-labels", "ssd", "--node", "n2"], "n2 has ssd");
 
-    // The deprecated form without a node name still works, for existing scripts.
+    // A script that names no node acts on the one that answers.
     assert_prints(&n2, &["cordon"], "n2 gets no new children");
-    assert_prints(&n2, &["uncordon"], "without the name of a node is deprecated; n2 is taken");
+    assert_prints(&n2, &["uncordon"], "names no node, so it acts on n2");
 }
 
 /// Runs a command at a terminal, where the operator answers with `typed`.

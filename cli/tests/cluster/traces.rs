@@ -14,7 +14,7 @@ use tokio::net::TcpListener;
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, registry};
 
-use crate::support::http::raw;
+use crate::support::http::with_token;
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
@@ -81,7 +81,7 @@ async fn call_routes_honour_traceparent() {
     let requests = move || {
         let ask = |path: &str, traceparent: &str| {
             let headers = [("content-type", "application/json"), ("traceparent", traceparent), ("tracestate", "a=b")];
-            let (status, body) = raw("POST", &format!("{url}/{path}"), &headers, Some("1"));
+            let (status, body) = with_token("POST", &format!("{url}/{path}"), &headers, Some("1"));
             assert_eq!(status, 200, "{path}: {body}");
             body.as_str().unwrap().to_owned()
         };

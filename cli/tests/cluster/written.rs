@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use process_hub_client::Client;
+use process_hub_codec::user_secrets;
 use serde_json::json;
 
 use crate::support::process::{Node, PROGRAM, eventually_prints, run_with};
@@ -14,9 +15,14 @@ const SECRET: &str = r#"0123456789abcdef"\c$HOME${STAGE}0123456789"#;
 
 /// Prepares a command with the working directory `dir`, and the home directory `dir/home`.
 fn within(dir: &Path, command: &mut Command) {
+    // The tests' requests show the token from the real home directory.
+    let usual = || std::env::home_dir().unwrap().join(".process-hub").into();
+    let secrets = std::env::var_os(user_secrets::VARIABLE).unwrap_or_else(usual);
+
     command
         .current_dir(dir)
         .env("HOME", dir.join("home"))
+        .env(user_secrets::VARIABLE, secrets)
         .env("STAGE", "test")
         .env("SECRET", SECRET);
     command.env_remove("MISSING");
@@ -138,10 +144,12 @@ fn files_from_before_variables_work_with_a_warning() {
 
 #[test]
 fn suspect_values_are_kept_with_a_warning() {
-    let dir = directory(&[("etc/config", "record_mb = 1\ndata_dir = 'data'"), ("cookie", SECRET)]);
+    let config = "record_mb = 1\ndata_dir = 'data'\nforget_leavers = true";
+    let dir = directory(&[("etc/config", config), ("cookie", SECRET)]);
     let (status, log) = briefly(dir.path(), "--config etc/config --cookie-file cookie");
     for words in [
         "`record-mb`, which has no effect without `record`",
+        "sets `forget_leavers`, which has no effect: remove it",
         "data_dir: a relative path starts at the working directory",
         "the cookie file cookie is used as written, although a line looks like a placeholder",
     ] {

@@ -15,7 +15,9 @@ pub(crate) fn pages() -> Vec<PathBuf> {
             .collect::<Vec<_>>()
     };
 
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    // `.ci/previous-manual` names the pages of the previous release.
+    let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let root = std::env::var_os("MANUAL_ROOT").map_or(repository, PathBuf::from);
     let folders = list(&root.join("docs"))
         .into_iter()
         .filter(|path| path.is_dir() && !path.ends_with("book"));

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::support::WAIT_TIMEOUT;
 use crate::support::cluster::{CHILDREN, start_counters};
-use crate::support::http::{BEARER, ask_within, raw, refused};
+use crate::support::http::{ask_within, bearer, raw, refused, with_token};
 use crate::support::process::{Node, assert_prints};
 
 const JSON: (&str, &str) = ("content-type", "application/json");
@@ -27,27 +27,22 @@ fn first_line(stream: &TcpStream) -> String {
 
 fn token_file() -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().unwrap();
-    file.write_all(BEARER.trim_start_matches("Bearer ").as_bytes()).unwrap();
+    file.write_all(bearer().trim_start_matches("Bearer ").as_bytes()).unwrap();
     file
 }
 
 #[test]
 fn a_proxy_needs_a_token() {
-    let token = token_file();
-    let open = Node::start("n1", &[]);
-    let closed = Node::start("n2", &["--admin-token-file", token.path().to_str().unwrap()]);
-    for sign in ["forwarded", "x-forwarded-for", "x-forwarded-proto", "x-real-ip", "via"] {
-        let headers = [(sign, "192.0.2.1"), ("authorization", BEARER)];
-        let get = |node: &Node, path: &str| raw("GET", &format!("{}{path}", node.admin), &headers, None);
-        refused(&get(&open, "/v1/members"), 403, "proxied");
-        assert_eq!(get(&open, "/v1/health"), (200, json!({"status": "ok"})));
-        assert_eq!(get(&closed, "/v1/members").0, 200);
-    }
+    let node = Node::start("n1", &[]);
+    let forwarded = [("x-forwarded-for", "192.0.2.1")];
+    let url = |path: &str| format!("{}{path}", node.admin);
+    refused(&raw("GET", &url("/v1/members"), &forwarded, None), 401, "unauthorized");
+    assert_eq!(raw("GET", &url("/v1/health"), &forwarded, None), (200, json!({"status": "ok"})));
+    assert_eq!(with_token("GET", &url("/v1/members"), &forwarded, None).0, 200);
+}
 
-    let old =
-        |more: &str| first_line(&send(&open.admin, &format!("GET /v1/hubs HTTP/1.0\r\nHost: 127.0.0.1\r\n{more}\r\n")));
-    assert_eq!(old("Connection: close\r\n"), "HTTP/1.0 403 Forbidden", "this is what nginx sends by default");
-    assert_eq!(old(""), "HTTP/1.0 200 OK");
+fn get_request(path: &str) -> String {
+    format!("GET {path} HTTP/1.1\r\nhost: localhost\r\nauthorization: {}\r\n\r\n", bearer())
 }
 
 /// Starts a child that no node can run. Returns the text of an HTTP request that calls this child, and so stays pending
@@ -57,7 +52,10 @@ fn waiting_call(node: &Node, timeout_ms: u32) -> String {
     let child = json!({"id": "w", "kind": "echo", "requires": ["gpu"]});
     assert_eq!(node.post(CHILDREN, &json!({"children": [child], "await": false})).0, 200);
     let head = "host: localhost\r\ncontent-type: application/json\r\ncontent-length: 1";
-    format!("POST {CHILDREN}/w/call?timeout_ms={timeout_ms} HTTP/1.1\r\n{head}\r\n\r\n1")
+    format!(
+        "POST {CHILDREN}/w/call?timeout_ms={timeout_ms} HTTP/1.1\r\n{head}\r\nauthorization: {}\r\n\r\n1",
+        bearer()
+    )
 }
 
 #[test]
@@ -76,7 +74,7 @@ fn waiting_calls_block_no_probe_and_end_with_their_clients() {
 fn half_closed_clients_get_late_answers_and_events() {
     let node = Node::start("n1", &[]);
     let mut call = send(&node.admin, &waiting_call(&node, 3_500));
-    let events = send(&node.admin, "GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n");
+    let events = send(&node.admin, &get_request("/v1/hubs/demo/events"));
     for client in [&call, &events].iter() {
         client.shutdown(Shutdown::Write).unwrap();
     }
@@ -94,7 +92,7 @@ fn closed_event_streams_make_room_at_once() {
     let node = Node::start("n1", &[]);
     node.ready();
     for round in 0..200 {
-        let stream = send(&node.admin, "GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n");
+        let stream = send(&node.admin, &get_request("/v1/hubs/demo/events"));
         // Read everything that has arrived, because closing a socket with unread data would send a TCP reset.
         let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
         assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK", "round {round}");
@@ -110,7 +108,7 @@ fn limits_apply_before_parsing() {
 
     let post = |path: &str, body: &str| {
         let url = format!("{}/v1/hubs/demo{path}", node.admin);
-        raw("POST", &url, &[JSON, ("expect", "100-continue")], Some(body))
+        with_token("POST", &url, &[JSON, ("expect", "100-continue")], Some(body))
     };
     let objects = |count: usize| format!("[{}0]", "{\"\":0},".repeat(count));
     refused(&post("/children/c0/call", &objects(300_000)), 413, "too_large");
@@ -149,7 +147,7 @@ fn unauthenticated_connections_cannot_block_a_probe() {
         let from =
             |host: usize, request: &str| send(&node.admin.replace("0.0.0.0", &format!("192.0.2.{host}")), request);
         let probe = "GET /v1/health HTTP/1.1\r\nhost: localhost\r\n\r\n";
-        let command = format!("GET /v1/hubs HTTP/1.1\r\nhost: localhost\r\nauthorization: {BEARER}\r\n\r\n");
+        let command = get_request("/v1/hubs");
         for request in [probe, "", "GET /v1/hea"] {
             let _strangers = Vec::from_iter((0..400).map(|n| from(1 + n % 4, request)));
             assert_eq!(first_line(&from(5, probe)), "HTTP/1.1 200 OK", "{request:?}");

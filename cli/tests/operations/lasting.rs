@@ -79,9 +79,13 @@ fn a_set_migration_survives_a_roll_without_disks() {
     cluster.counts(COUNT, 1);
     assert!(printed.contains("lost when all nodes are down at once"), "{printed}");
 
-    assert_prints(&cluster.nodes[2], &["settings"], "an order overrides the flags for migration (cold on n1, n2, n3)");
+    assert_prints(
+        &cluster.nodes[2],
+        &["settings"],
+        "an order overrides the flags for migration (cold:handover on n1, n2, n3)",
+    );
     assert_prints(&cluster.nodes[1], &["settings", "--unset", "migration"], "all nodes follow their flags");
-    cluster.has_setting("migration", "cold");
+    cluster.has_setting("migration", "cold:handover");
 }
 
 #[test]

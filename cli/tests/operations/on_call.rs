@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::doctor::findings;
 use crate::support::certificates::Certificates;
-use crate::support::cluster::{agreed, cluster_with, meet, sees, start_counters};
+use crate::support::cluster::{agreed, cluster_with, meet, sees, start_counters, with_state};
 use crate::support::http::text;
 use crate::support::links::{Doors, Links};
 use crate::support::process::{Node, assert_prints};
@@ -72,12 +72,12 @@ fn duplicates_count_but_moves_do_not(args: &[&str]) {
 
 #[test]
 fn duplicates_count_under_cold_swap() {
-    duplicates_count_but_moves_do_not(&[]);
+    duplicates_count_but_moves_do_not(&["--migration", "cold:handover=false"]);
 }
 
 #[test]
 fn duplicates_count_under_hot_swap() {
-    duplicates_count_but_moves_do_not(&["--migration", "hot"]);
+    duplicates_count_but_moves_do_not(&["--migration", "hot:handover=false"]);
 }
 
 #[test]
@@ -117,17 +117,18 @@ fn doctor_finds_the_other_members_and_their_certificates() {
         let listen = address(node, 17401);
         let admin = address(node, 17501);
         let join = address(3 - node, 17401);
-        // Nodes of protocol 4 cannot ask each other.
-        let flags = ["--listen", &listen, "--admin", &admin, "--join", &join, "--max-protocol", "4"];
+        // Nodes without a common hub cannot ask each other.
+        let flags = ["--listen", &listen, "--admin", &admin, "--join", &join, "--hub", &name];
         Node::start(&name, &[&flags[..], &["--tls", &certificates.make(&name)]].concat())
     });
-    meet(&[n1, n2]);
+    until("the nodes meet", || {
+        let up = [n1, n2].map(|node| with_state(node, "up"));
+        when(up.iter().all(|names| names.len() == 2), up)
+    });
     assert!(findings(&["--admin", &n1.admin]).1.contains_key("unchecked"));
+    // Each hub has this note, and the map keeps the last.
     let (_, found) = findings(&["--admin", &n1.admin, "--all"]);
-    assert!(
-        !found.contains_key("unchecked") && found["no_data_dir"]["nodes"] == json!(["n1", "n2"]),
-        "{found:#?}"
-    );
+    assert!(!found.contains_key("unchecked") && found["no_data_dir"]["nodes"] == json!(["n2"]), "{found:#?}");
 
     let days = metric(n1, "process_hub_certificate_lifetime_seconds") / 86_400.0;
     let end = metric(n1, "process_hub_certificate_expiry_timestamp_seconds");

@@ -138,8 +138,7 @@ fn leaver_stops_counting_once_the_cluster_has_grown() {
     meet(&[&n1, &n2]);
     eventually_prints(&n1, &["hubs"], "absent: n3");
 
-    // The flag has no effect, but is still accepted.
-    let n4 = Node::start("n4", &[&MAJORITY[..], &["--forget-leavers", "--join", &n1.listen]].concat());
+    let n4 = Node::start("n4", &[&MAJORITY[..], &["--join", &n1.listen]].concat());
     for node in [&n1, &n2, &n4] {
         until("three nodes count", || {
             let quorum = hub(node)["quorum"].clone();

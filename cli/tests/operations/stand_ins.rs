@@ -1,4 +1,4 @@
-//! Durable children on a node without a quorum, beside a node of the previous protocol.
+//! Durable children on a node without a quorum.
 
 use serde_json::json;
 
@@ -10,13 +10,10 @@ fn a_locked_node_serves_durable_children_and_loses_no_state() {
     let dir = tempfile::tempdir().unwrap();
     let mut doors = Doors::new(&["n1", "n2", "n3"]);
     let store = format!("--store=sqlite:{}", dir.path().join("store.db").display());
-    let mut start = |at, protocol| {
-        doors
-            .start(at, &[&store, "--partition=majority:3", "--set=migration=cold:handover", "--max-protocol", protocol])
-    };
-    let old = start(0, "4");
-    crate::support::http::refused(&old.get("/v1/ready/durable"), 503, "unserved");
-    let nodes = [old, start(1, "5"), start(2, "5")];
+    let mut start = |at| doors.start(at, &[&store, "--partition=majority:3", "--set=migration=cold:handover"]);
+    let first = start(0);
+    crate::support::http::refused(&first.get("/v1/ready/durable"), 503, "unserved");
+    let nodes = [first, start(1), start(2)];
     let shows = |at: usize, path, status| until(path, || when(nodes[at].get(path).0 == status, nodes[at].get(path)));
     let mut sum = 0;
     let mut add_through = |at: usize| {

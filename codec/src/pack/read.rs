@@ -8,9 +8,10 @@ use rmp::Marker;
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-use super::parts::Parts;
+use super::parts::{Entry, Parts, REQUIRED};
 use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, MAX_NAME_LEN, SOME_NIL, TABLE, U128};
 use crate::IgnoredFields;
+use crate::parameters::{named_argument, required_argument};
 use crate::stack::Stack;
 
 type Read<T> = Result<T, Error>;
@@ -62,23 +63,36 @@ impl<'de> Splitter<'de> {
             Token::Array(len) => Parts::List((0..len).map(|_| self.skip()).collect::<Option<_>>()?),
             Token::Map(len) => Parts::Map((0..len).map(|_| self.entry()).collect::<Option<_>>()?),
             Token::Named(keys) => {
-                let entries = keys.map(|key| Some((Some(self.0.names[key]), self.skip()?)));
+                let entries =
+                    keys.map(|key| Some(Entry { key: &[], name: Some(self.0.names[key]), value: self.skip()? }));
                 Parts::Map(entries.collect::<Option<_>>()?)
             }
-            _ => Parts::Other,
+            other => Parts::Other { is_blank: other.is_blank() },
         };
 
         self.0.rest.is_empty().then_some(parts)
     }
 
-    fn entry(&mut self) -> Option<(Option<&'de str>, &'de [u8])> {
-        let before = self.0.rest;
-        let key = self.0.token().ok()?;
-        self.0.rest = before;
-        self.skip()?;
+    /// The name and the content of a variant. Unlike [`Splitter::split`], this does not pass over the content.
+    pub(crate) fn variant(&mut self, value: &'de [u8]) -> Option<(&'de str, &'de [u8])> {
+        self.0.rest = value;
+        let name = match self.0.token().ok()? {
+            Token::Named(keys) if keys.len() == 1 => self.0.names[keys.start],
+            Token::Map(1) if let Ok(Token::Text(name)) = self.0.token() => name,
+            _ => return None,
+        };
 
-        let name = if let Token::Text(name) = key { Some(name) } else { None };
-        Some((name, self.skip()?))
+        Some((name, self.0.rest))
+    }
+
+    fn entry(&mut self) -> Option<Entry<'de>> {
+        let before = self.0.rest;
+        let token = self.0.token().ok()?;
+        self.0.rest = before;
+        let key = self.skip()?;
+
+        let name = if let Token::Text(name) = token { Some(name) } else { None };
+        Some(Entry { key, name, value: self.skip()? })
     }
 
     /// Passes over the next value, and returns its bytes.
@@ -102,6 +116,8 @@ struct Reader<'de> {
     option_depth: u8,
     /// The last name of a field, and the length of `rest` at which that field's value begins.
     field: (&'de str, usize),
+    /// The length of `rest` at which the value of the last required field begins.
+    required_at: usize,
     /// `None` unless the caller wants to know.
     ignored: Option<IgnoredFields>,
 }
@@ -125,6 +141,19 @@ enum Token<'de> {
     Named(Range<usize>),
 }
 
+impl Token<'_> {
+    fn is_blank(&self) -> bool {
+        match self {
+            Self::Nil(Nil { option_depth: 0 }) | Self::Bool(false) | Self::Unsigned(0) | Self::Signed(0) => true,
+            Self::F32(value) => value.to_bits() == 0,
+            Self::F64(value) => value.to_bits() == 0,
+            Self::Bytes(bytes) => bytes.is_empty(),
+            Self::ByteArray(bytes) => bytes.iter().all(|byte| *byte == 0),
+            _ => false,
+        }
+    }
+}
+
 fn truncated_error() -> Error {
     Error::new("the value is cut short")
 }
@@ -141,6 +170,7 @@ impl<'de> Reader<'de> {
             lists: Vec::new(),
             option_depth: 0,
             field: ("", usize::MAX),
+            required_at: usize::MAX,
             ignored: None,
         }
     }
@@ -406,14 +436,23 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_identifier<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        let is_required = self.rest.first() == Some(&REQUIRED);
         let token = self.token()?;
         if let Token::Text(name) = token {
             self.field = (name, self.rest.len());
         }
+        if is_required {
+            self.required_at = self.rest.len();
+        }
+
         self.visit(token, visitor)
     }
 
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
+        if self.required_at == self.rest.len() {
+            return Err(Error::new(required_argument(&named_argument(self.field.0))));
+        }
+
         let ignored = self.begin_to_ignore();
         let before = self.rest.len();
         let value = self.deserialize_any(visitor);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../docs/internals/values.md");
+pub(super) const PAGE: &str = include_str!("../../../docs/internals/values.md");
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Point {
@@ -19,7 +19,7 @@ enum Shape {
 }
 
 /// A cell of a table, with the bar that ends it.
-fn cell(bytes: &[u8]) -> String {
+pub(super) fn cell(bytes: &[u8]) -> String {
     let hex = Vec::from_iter(bytes.iter().map(|byte| format!("{byte:02x}"))).join(" ");
     if bytes.is_empty() { " |".to_owned() } else { format!(" `{hex}` |") }
 }

@@ -77,10 +77,11 @@ pub enum MetadataError {
         /// The bytes that the child's spec has room for.
         limit: usize,
     },
-    /// These nodes speak a protocol before version 7, or are absent and may do so.
+    /// These nodes speak a protocol version that lacks the change. That is possible only while a release speaks two
+    /// [versions](crate::wire::VERSIONS).
     #[error(
-        "metadata can change only once all nodes speak protocol 7, which is not known of {}: upgrade those nodes and \
-         start them without --max-protocol, or `forget` the nodes that are gone",
+        "the protocol version of {} lacks this change of metadata: upgrade those nodes, and start them without \
+         --max-protocol",
         .0.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
     )]
     OlderRelease(Vec<NodeId>),

@@ -8,9 +8,6 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "their old path")]
-pub use crate::compat::{Reply, Request};
 use crate::id::{ChildId, HubId, Kind, NodeId, Pid};
 use crate::step::MAX_ERROR_LEN;
 
@@ -319,8 +316,7 @@ impl CallError {
     }
 
     /// Whether the child's node could not decode the message, and so has not handled it. That node probably runs
-    /// another release of the program, so a repeat helps only after the upgrade. A node of an earlier ProcessHub does
-    /// not mark this case.
+    /// another release of the program, so a repeat helps only after the upgrade.
     #[must_use]
     pub fn is_undecodable(&self) -> bool {
         let Self::Failed(id, reason) = self else { return false };

@@ -18,10 +18,6 @@ use crate::protocol::{WireAttached, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
-/// The former name of [`SavedState`].
-#[deprecated(note = "use `SavedState`")]
-pub type DurableState = SavedState;
-
 /// One part of a snapshot of the children that a hub should run. Its bytes ([`SavedPart::encode`]) do not depend on the
 /// protocol version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,12 +46,12 @@ pub struct SavedPart {
     pub(crate) assigns: WireAttached,
 }
 
-/// The upper half of `context.lives` in a snapshot whose writer remembered no node of an old build. The layout has no
-/// room for a field, and older releases only compare `lives` between the parts of one snapshot.
+/// The upper half of `context.lives` in a snapshot. This build only writes the mark. After a rollback, the previous
+/// release reads it, and without it refuses changes of metadata while a remembered node is down.
 const VOUCHING_MARK: u64 = 0x766f_7563;
 
 impl Saving {
-    /// Marks all parts as naming no node of an old build.
+    /// Puts [`VOUCHING_MARK`] into all parts.
     pub(crate) fn vouch(&mut self) {
         for context in &mut self.contexts {
             context.lives = (VOUCHING_MARK << 32) | (context.lives >> 32);
@@ -64,10 +60,6 @@ impl Saving {
 }
 
 impl SavedPart {
-    pub(crate) fn vouches(&self) -> bool {
-        self.context.lives >> 32 == VOUCHING_MARK
-    }
-
     /// The hub.
     #[must_use]
     pub fn hub(&self) -> &HubId {

@@ -58,26 +58,6 @@ pub enum Steer {
         /// The name of the node to forget.
         node: NodeId,
     },
-    /// The deprecated way to send [`Input::Unreadable`](crate::driver::Input::Unreadable), which reports that this node
-    /// cannot read a child's spec.
-    #[doc(hidden)]
-    #[deprecated(note = "use `driver::Input::Unreadable`")]
-    Unreadable {
-        /// The child.
-        id: ChildId,
-        /// Why the spec cannot be read, as text for operators.
-        reason: SmolStr,
-    },
-    /// The deprecated way to send [`Input::DeferMove`](crate::driver::Input::DeferMove), which delays an instance's
-    /// move to another node.
-    #[doc(hidden)]
-    #[deprecated(note = "use `driver::Input::DeferMove`")]
-    DeferMove {
-        /// The instance's sequence number. The command is ignored if the instance has ended.
-        sequence: u64,
-        /// How long the instance may keep serving before it moves. Replaces an earlier limit; zero lets it move now.
-        limit: Duration,
-    },
     /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members. The new value
     /// overrides the values that the members are now configured with, even after they restart. Answered once this node
     /// has applied and saved the change; [`SharedSettings::behind`] lists the members that have not applied it.
@@ -259,7 +239,7 @@ pub enum Hindrance {
     #[error("other settings are wished by {}: restart each with the same ones, or change the setting for all", names(.0))]
     OtherWishes(Vec<NodeId>),
     /// These members were lost but may still be running. That blocks the change if they are at least half of all
-    /// members, or if one of them uses a protocol version that cannot change settings.
+    /// members.
     #[error("members were lost that may still run ({}): bring them back, or change the setting for all", names(.0))]
     MembersLost(Vec<NodeId>),
     /// The change would switch the hub to guided distribution, which ties children to their nodes for good, while some
@@ -269,7 +249,8 @@ pub enum Hindrance {
         "the hub has had {0} more nodes than take children now: bring them back or undrain them. If they are gone for good, change the setting for all"
     )]
     NodesAway(u32),
-    /// These members speak a protocol version in which settings cannot change while the hub runs.
+    /// These members speak a protocol version that lacks the change. That is possible only while a release speaks two
+    /// [versions](crate::wire::VERSIONS).
     #[error("an older protocol version is spoken by {}: finish the upgrade first", names(.0))]
     OlderRelease(Vec<NodeId>),
     /// The hub has no quorum.
@@ -398,8 +379,6 @@ pub enum Obstacle {
     ViewIncomplete(Vec<NodeId>),
     /// Rebalancing is paused in the hub.
     Paused,
-    /// Never reported. The variant remains so that programs that name it still compile.
-    Held,
     /// A copy still runs on the named node, where it does not belong, and has to end first.
     Occupied(NodeId),
     /// The child failed on this node, and its restart is backing off.

@@ -68,11 +68,7 @@ impl Calls {
     pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
         self.callers.caller_down(step.now, member);
         self.receipts.member_down(member);
-        self.fail_calls_to(step, member);
-    }
 
-    /// Fails the calls to a member that will not answer them. It may or may not have handled them.
-    pub(super) fn fail_calls_to(&mut self, step: &mut Step<'_>, member: &Member) {
         let unanswered = self.open.iter().filter(|(_, call)| call.host() == Some(member));
         let numbers: Vec<u64> = unanswered.map(|(number, _)| *number).collect();
 

@@ -8,8 +8,8 @@ use core::time::Duration;
 
 use super::queue::{Queue, Waiter, Waiters};
 use crate::config::limits;
-use crate::driver::{CallKey, QueuedMessage};
-use crate::id::{Kind, Member, Token};
+use crate::driver::{CallKey, Queued};
+use crate::id::{Kind, Member, NodeId, Token};
 use crate::protocol::Form;
 use crate::time::{Time, earlier};
 
@@ -149,14 +149,14 @@ impl Backlog {
 /// Messages come in.
 impl Backlog {
     /// Adds a message from its sender. One that `is_delayed` does not count as outrunning the child.
-    pub(super) fn message_arrived(&mut self, message: QueuedMessage, is_delayed: bool) {
+    pub(super) fn message_arrived(&mut self, message: Queued, is_delayed: bool) {
         self.delayed += usize::from(is_delayed);
         self.arrivals += 1;
         self.newer.push(message);
     }
 
     /// Adds a message whose sender waits for room until `deadline`.
-    pub(super) fn waiter_arrived(&mut self, message: QueuedMessage, form: Form, deadline: Time) {
+    pub(super) fn waiter_arrived(&mut self, message: Queued, form: Form, deadline: Time) {
         self.waiters
             .push(Waiter { message, form, deadline, arrivals_before: self.arrivals });
     }
@@ -187,7 +187,7 @@ impl Backlog {
     }
 
     /// Adds another node's casts. They must not go back to `stale_copy`, which that node no longer runs.
-    pub(super) fn parcel_arrived(&mut self, casts: Vec<QueuedMessage>, stale_copy: Option<Token>) {
+    pub(super) fn parcel_arrived(&mut self, casts: Vec<Queued>, stale_copy: Option<Token>) {
         self.stale_copy = stale_copy;
         self.delayed += casts.len();
         for cast in casts {
@@ -229,7 +229,7 @@ impl Backlog {
         (later_arrivals >= self.newer.len()).then_some(first.form)
     }
 
-    pub(super) fn pop_turn(&mut self, turn: Turn) -> Option<QueuedMessage> {
+    pub(super) fn pop_turn(&mut self, turn: Turn) -> Option<Queued> {
         match turn {
             Turn::Queued => self.pop_oldest(),
             Turn::Waiter(_) => self.waiters.pop(),
@@ -237,7 +237,7 @@ impl Backlog {
     }
 
     /// Removes the oldest message that is no waiter.
-    pub(super) fn pop_oldest(&mut self) -> Option<QueuedMessage> {
+    pub(super) fn pop_oldest(&mut self) -> Option<Queued> {
         self.older.pop().or_else(|| self.newer.pop())
     }
 
@@ -260,6 +260,11 @@ impl Backlog {
 
 /// Calls go back to their callers.
 impl Backlog {
+    /// Lets a waiter of the node `caller` expire at `until`, or earlier.
+    pub(super) fn limit_wait(&mut self, caller: &NodeId, number: u64, until: Time) {
+        self.waiters.limit_wait(caller, number, until);
+    }
+
     pub(super) fn pop_expired_waiter(&mut self, now: Time) -> Option<CallKey> {
         self.waiters.pop_expired(now)?.call
     }
@@ -407,7 +412,7 @@ mod tests {
     #[test]
     fn refused_parcel_keeps_its_casts_and_leaves_again_after_a_pause() {
         let mut casts = Queue::default();
-        casts.push(QueuedMessage::new(None, "x".into(), None));
+        casts.push(Queued::new(None, "x".into(), None));
 
         let mut backlog = Backlog::default();
         backlog.parcel_sent();

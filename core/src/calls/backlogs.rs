@@ -7,7 +7,7 @@ use super::Calls;
 use super::backlog::Backlog;
 use super::queue::size_of;
 use crate::config::limits;
-use crate::driver::QueuedMessage;
+use crate::driver::Queued;
 use crate::registry::Key;
 use crate::time::Time;
 use crate::work::Work;
@@ -112,7 +112,7 @@ impl Backlogs {
     }
 
     /// Whether a new message fits into the `lent` backlog. A first one always does, so that no child blocks another.
-    pub(super) fn has_room_for(&self, lent: &Backlog, message: &QueuedMessage) -> bool {
+    pub(super) fn has_room_for(&self, lent: &Backlog, message: &Queued) -> bool {
         let bytes = lent.new_bytes() + size_of(message);
         lent.new_bytes() == 0 || bytes <= MAX_NEW_BYTES_PER_CHILD && self.new_bytes + bytes <= MAX_NEW_BYTES
     }

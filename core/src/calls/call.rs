@@ -7,13 +7,12 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use super::copies::{kind_of, serves};
-use crate::driver::{CallKey, QueuedMessage, Reply, Request, SendOptions, Trace, TraceContext};
+use crate::driver::{CallKey, Queued, Reply, Request, SendOptions, Trace, TraceContext};
 use crate::id::{Kind, Member, NodeId, Pid, RequestId};
 use crate::protocol::{CallRef, CallTerms, Form, Wait, WireTrace};
 use crate::registry::{Key, ME, Record, Registry, Row};
 use crate::request::{CallError, Target};
 use crate::requests::Caller;
-use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 use crate::time::Time;
@@ -27,6 +26,10 @@ const TRAVEL_MARGIN_DIVISOR: u32 = 8;
 /// The limit of that reserve.
 const MAX_TRAVEL_MARGIN: Duration = Duration::from_millis(500);
 
+/// How long a hurried message still waits for room. A child that makes progress takes the message meanwhile, and so does
+/// the `keeper` of a frozen child.
+pub(super) const HURRIED_WAIT: Duration = Duration::from_millis(250);
+
 /// A local caller's message that has no answer yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Call {
@@ -39,6 +42,8 @@ pub(super) struct Call {
     pub(super) options: SendOptions,
     /// Whether the message has waited for a copy, or a copy has returned it.
     pub(super) is_delayed: bool,
+    /// Whether the message waits for room only for [`HURRIED_WAIT`].
+    pub(super) is_hurried: bool,
     pub(super) deadline: Time,
     /// The copies that the message was sent to, oldest first, with at most one copy and one offer for each member.
     sent_to: SmallVec<[Destination; 1]>,
@@ -89,6 +94,7 @@ impl Call {
             payload,
             options,
             is_delayed: false,
+            is_hurried: false,
             deadline,
             sent_to: SmallVec::new(),
             is_remote: false,
@@ -106,15 +112,10 @@ impl Call {
 
     /// The message in a request; `None` unless the request is a call or a cast.
     pub(super) fn of_request(id: RequestId, request: Request, now: Time) -> Option<Self> {
-        let traced = |options, trace| SendOptions { trace: Some(trace), ..options };
         let (to, payload, options) = match request {
             Request::Send { to, payload, options, .. } => (to, payload, options),
             Request::Call { to, payload, timeout, .. } => (to, payload, SendOptions::call(timeout)),
-            Request::Cast { to, payload, .. } => (to, payload, SendOptions::cast()),
-            Request::TracedCall { to, payload, timeout, trace, .. } => {
-                (to, payload, traced(SendOptions::call(timeout), trace))
-            }
-            Request::TracedCast { to, payload, trace, .. } => (to, payload, traced(SendOptions::cast(), trace)),
+            Request::Cast { to, payload, .. } => (to, payload, SendOptions::cast_or_drop()),
             _ => return None,
         };
         Some(Self::to_target(id, to, payload, options, now))
@@ -138,11 +139,6 @@ impl Call {
             .map(|pid| &pid.node)
     }
 
-    /// The member whose driver is called; `None` for any other message.
-    pub(super) fn driver(&self) -> Option<Member> {
-        self.pid.as_ref().filter(|_| self.options.is_call).and_then(Pid::driver)
-    }
-
     /// The remote member that owes the answer; `None` if the message is not with another node.
     pub(super) fn host(&self) -> Option<&Member> {
         self.sent_to.last().filter(|_| self.is_remote).map(|sent| &sent.to)
@@ -156,6 +152,14 @@ impl Call {
     /// Whether the caller awaits a reply. Any other message is answered as soon as it is on its way.
     pub(super) fn stays_open(&self) -> bool {
         self.options.is_call || self.options.waits_for_room
+    }
+
+    /// The driver's request, if its message may wait for room.
+    pub(super) fn room_waiter(&self) -> Option<RequestId> {
+        match self.caller {
+            Some(Caller::Driver(request)) if self.options.waits_for_room => Some(request),
+            _ => None,
+        }
     }
 
     /// Whether the message goes to a `keeper` when it has waited long enough for an instance.
@@ -180,7 +184,9 @@ impl Call {
             None => Form::Cast,
         };
 
-        let wait = if self.options.waits_for_room {
+        let wait = if self.is_hurried {
+            Wait::ForRoom(room_span(self.deadline.since(now)).min(HURRIED_WAIT))
+        } else if self.options.waits_for_room {
             wait_for_room(self.deadline.since(now))
         } else if self.is_delayed {
             Wait::InBacklog
@@ -227,7 +233,7 @@ impl Call {
     }
 
     /// Puts the message on the link to the destination that was recorded last.
-    pub(super) fn transmit(&self, step: &mut Step<'_>, site: &Site, number: u64, kind: Option<&Kind>) {
+    pub(super) fn transmit(&self, step: &mut Step<'_>, number: u64, kind: Option<&Kind>) {
         let Some(Destination { to, sequence, .. }) = self.sent_to.last() else { return };
 
         // A keeper answers every offer, also that of a plain cast.
@@ -246,7 +252,7 @@ impl Call {
             trace: trace.as_ref(),
             payload: &self.payload,
         };
-        step.send(to, message.into_message(site.protocol_with(&to.node)));
+        step.send(to, message.into_message());
     }
 
     pub(super) fn was_last_offered(&self) -> bool {
@@ -272,13 +278,13 @@ impl Call {
 
 impl CallRef<'_> {
     /// The message as a mailbox gets it.
-    pub(super) fn queued(&self, from: &Member) -> QueuedMessage {
+    pub(super) fn queued(&self, from: &Member) -> Queued {
         let call = self
             .terms
             .is_answered()
             .then(|| CallKey { caller: from.clone(), number: self.number });
         let trace = self.trace.cloned().and_then(TraceContext::from_wire).map(Into::into);
-        QueuedMessage { call, payload: self.payload.clone(), trace }
+        Queued { call, payload: self.payload.clone(), trace }
     }
 }
 
@@ -288,6 +294,10 @@ pub(super) fn wire_trace(trace: Option<&Trace>) -> Option<Arc<WireTrace>> {
 
 /// The terms for a message whose sender waits for room, with this much time left.
 pub(super) fn wait_for_room(left: Duration) -> Wait {
-    let margin = (left / TRAVEL_MARGIN_DIVISOR).min(MAX_TRAVEL_MARGIN);
-    Wait::ForRoom(left - margin)
+    Wait::ForRoom(room_span(left))
+}
+
+/// The part of the time `left` that a message may spend waiting for room.
+fn room_span(left: Duration) -> Duration {
+    left - (left / TRAVEL_MARGIN_DIVISOR).min(MAX_TRAVEL_MARGIN)
 }

@@ -10,7 +10,7 @@ use super::keeper::may_keep_casts;
 use super::queue::size_of;
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, DropCause, QueuedMessage};
+use crate::driver::{CallKey, DropCause, Queued};
 use crate::id::{Kind, Member};
 use crate::protocol::{CallRef, CallTerms, Form, RowState, Wait};
 use crate::registry::{Key, Record, Row};
@@ -71,7 +71,7 @@ impl Calls {
         routes: &Routes<'_>,
         key: &Key,
         sequence: u64,
-        message: QueuedMessage,
+        message: Queued,
         terms: CallTerms,
     ) -> Delivery {
         let needs_backlog = terms.wait != Wait::Never && self.reports_room
@@ -92,7 +92,7 @@ impl Calls {
         routes: &Routes<'_>,
         key: &Key,
         sequence: u64,
-        message: QueuedMessage,
+        message: Queued,
         terms: CallTerms,
     ) -> Delivery {
         let mut admitted = Ok(());
@@ -133,7 +133,7 @@ impl Calls {
         routes: &Routes<'_>,
         key: &Key,
         kind: Option<&Kind>,
-        cast: QueuedMessage,
+        cast: Queued,
     ) -> Delivery {
         let mut admitted = Err(CallError::NotFound(key.id.clone()));
         let released = self.change_backlog(step, routes, key, |calls, _, backlog| {
@@ -144,7 +144,7 @@ impl Calls {
                 && may_keep_casts(routes, key, backlog)
             {
                 let is_delayed = true;
-                backlog.message_arrived(QueuedMessage { call: None, ..cast }, is_delayed);
+                backlog.message_arrived(Queued { call: None, ..cast }, is_delayed);
                 admitted = Ok(());
             }
         });
@@ -176,7 +176,7 @@ impl Calls {
     }
 
     /// Records a cast to a pid whose sender awaits no answer, so that its loss is counted.
-    fn note_pinned(&mut self, message: &QueuedMessage, terms: CallTerms) {
+    fn note_pinned(&mut self, message: &Queued, terms: CallTerms) {
         if terms.form == Form::PinnedCast && !terms.waits_for_room() {
             self.pinned_casts.extend(message.call.clone());
         }

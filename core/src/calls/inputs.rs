@@ -8,16 +8,15 @@ use alloc::vec::Vec;
 
 use super::call::Call;
 use super::deliver::Delivery;
-use super::parcels::takes_parcels;
+use super::hurry::hurried_by;
 use super::receipts::weight_of;
 use super::{Calls, Routes};
-use crate::driver::{CallKey, QueuedMessage, Request};
+use crate::driver::{CallKey, Queued, Request};
 use crate::id::{Member, Pid, RequestId};
 use crate::protocol::{CallRef, CallReport, HubMessage};
 use crate::registry::Key;
 use crate::request::CallError;
 use crate::step::Step;
-use crate::wire::version::INQUIRIES_SINCE;
 
 /// The deliberate defect `Deaf` ignores the calls whose numbers are multiples of this one.
 const DEAF_PERIOD: u64 = 7;
@@ -34,11 +33,14 @@ impl Calls {
             return call.answer(step, Err(error));
         }
 
-        let driver = call.driver().filter(|to| routes.site.can_call(to));
         let number = self.insert(Box::new(call));
-        match driver {
-            Some(to) => self.call_driver(step, &to, number),
-            None => self.send(step, routes, number),
+        self.send(step, routes, number);
+    }
+
+    /// Shortens the wait for room of a local caller's message. Ignores any other request.
+    pub(crate) fn hurry(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, id: RequestId) {
+        if let Some((key, released)) = self.hurry_request(step, routes, id) {
+            self.follow_up(step, routes, &key, released);
         }
     }
 
@@ -78,11 +80,17 @@ impl Calls {
             return self.deliver_to_service(step, routes.site, call.id.clone(), call.queued(from));
         }
 
-        if !call.terms.is_answered() && routes.site.protocol_to(&from.node) >= INQUIRIES_SINCE {
+        if !call.terms.is_answered() {
             self.receipts.casts_arrived(step.now, from, weight_of(call.payload));
         }
 
         let key = Key::new(call.id);
+        if let Some(number) = hurried_by(call) {
+            // The notice is then refused, as is any call to an instance that does not run.
+            let released = self.hurry_waiter(step, routes, &key, &from.node, number);
+            self.follow_up(step, routes, &key, released);
+        }
+
         let Delivery { admitted, released } = self.deliver_from_member(step, routes, &key, from, call);
         self.follow_up(step, routes, &key, released);
 
@@ -98,14 +106,9 @@ impl Calls {
         let CallReport { missed, answered, unknown } = report;
 
         for number in missed {
-            if !self.is_with(from, number) {
-                continue;
-            }
-
-            if self.mail.is_flush(number) && !takes_parcels(routes.site, from) {
-                // No relay carries the flush, so its repetition would hold the child's messages back for minutes.
-                self.fail(step, number, CallError::Timeout);
-            } else if let Some(renumbered) = self.call_missed(step, number) {
+            if self.is_with(from, number)
+                && let Some(renumbered) = self.call_missed(step, number)
+            {
                 self.send(step, routes, renumbered);
             }
         }
@@ -125,7 +128,7 @@ impl Calls {
         step: &mut Step<'_>,
         routes: &Routes<'_>,
         sequence: u64,
-        queued: Vec<QueuedMessage>,
+        queued: Vec<Queued>,
         has_ended: bool,
     ) {
         let Some(local) = routes.site.supervisor.get(sequence) else { return };

@@ -10,14 +10,13 @@ use alloc::vec::Vec;
 use super::Calls;
 use super::callers::CallOutcome;
 use crate::config::limits;
-use crate::id::{Member, Pid};
+use crate::id::Member;
 use crate::peers::Topology;
 use crate::protocol::{CallInquiry, CallReport, HubMessage};
 use crate::request::CallError;
 use crate::requests::Caller;
 use crate::small_map::SmallMap;
 use crate::step::Step;
-use crate::wire::version::INQUIRIES_SINCE;
 
 /// How an inquiry asks about a call that has a reply already.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,24 +28,10 @@ enum Ask {
 }
 
 impl Calls {
-    /// The calls up to number `upto` that may have been lost, each with the member that it was sent to. Calls to a
-    /// node's driver are left out: the core does not see them, so it cannot answer an inquiry about them.
+    /// The calls up to number `upto` that may have been lost, each with the member that it was sent to.
     fn possibly_lost(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
-        let calls = self
-            .open
-            .range(..=upto)
-            .filter(|(_, call)| call.pid.as_ref().and_then(Pid::driver).is_none());
+        let calls = self.open.range(..=upto);
         calls.filter_map(|(number, call)| Some((*number, call.host()?)))
-    }
-
-    /// Asks `host` about the unanswered calls to it when a new link opens, since the old link may have lost calls or
-    /// replies. A node of an older protocol version cannot be asked, so the calls to it fail at once.
-    pub(crate) fn inquire_after_reconnect(&mut self, step: &mut Step<'_>, topology: &Topology, host: &Member) {
-        if topology.protocol_with(&host.node) >= INQUIRIES_SINCE {
-            self.inquire(step, topology, host)
-        } else {
-            self.fail_calls_to(step, host)
-        }
     }
 
     /// Asks a host about all calls that it has not answered.
@@ -86,7 +71,7 @@ impl Calls {
     }
 
     fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology, host: &Member, numbers: &[u64], ask: Ask) {
-        if topology.protocol_with(&host.node) < INQUIRIES_SINCE || !topology.can_call(host) {
+        if !topology.can_call(host) {
             return;
         }
 

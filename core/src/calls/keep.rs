@@ -15,7 +15,7 @@ use super::keeper::{INSTANCE_WAIT, may_keep_casts};
 use super::queue::{Queue, size_of};
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, DropCause, Effect, QueuedMessage};
+use crate::driver::{CallKey, DropCause, Effect, Queued};
 use crate::id::Kind;
 use crate::protocol::{Form, MailRequest, RowState};
 use crate::registry::Key;
@@ -102,7 +102,7 @@ impl Calls {
         routes: &Routes<'_>,
         key: &Key,
         kind: Option<&Kind>,
-        cast: QueuedMessage,
+        cast: Queued,
     ) -> Released {
         self.change_backlog(step, routes, key, |calls, step, backlog| {
             if backlog.kind().is_none_or(|declared| kind.is_some_and(|kind| kind != declared)) {
@@ -123,7 +123,7 @@ impl Calls {
         routes: &Routes<'_>,
         key: &Key,
         sequence: u64,
-        queued: Vec<QueuedMessage>,
+        queued: Vec<Queued>,
         has_ended: bool,
     ) -> Released {
         self.change_backlog(step, routes, key, |calls, step, backlog| {

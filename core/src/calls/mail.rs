@@ -13,7 +13,7 @@ use super::Calls;
 use super::call::{Call, wire_trace};
 use super::queue::{MESSAGE_OVERHEAD, Queue};
 use crate::config::limits;
-use crate::driver::{DropCause, QueuedMessage};
+use crate::driver::{DropCause, Queued};
 use crate::id::{Kind, Member, NodeId};
 use crate::protocol::{HubMessage, MailRequest, WireCast};
 use crate::registry::Key;
@@ -82,10 +82,6 @@ struct Burst {
 impl Mail {
     pub(super) fn note_cast(&mut self, now: Time, key: Key, to: &Member) {
         self.last_casts.insert(key, LastCast { to: to.clone(), sent_at: now });
-    }
-
-    pub(super) fn is_flush(&self, number: u64) -> bool {
-        self.open.get(&number) == Some(&OpenRequest::Flush)
     }
 
     pub(super) fn has_cast_to(&self, key: &Key) -> bool {
@@ -239,7 +235,7 @@ impl Calls {
     }
 }
 
-fn wire_cast(cast: &QueuedMessage) -> WireCast {
+fn wire_cast(cast: &Queued) -> WireCast {
     WireCast { payload: cast.payload.clone(), trace: wire_trace(cast.trace.as_ref()) }
 }
 

@@ -7,7 +7,7 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::Calls;
 use crate::config::limits;
-use crate::driver::{CallKey, Effect, QueuedMessage};
+use crate::driver::{CallKey, Effect, Queued};
 use crate::id::{Boot, ChildId, Member, NodeId, Pid};
 use crate::peers::Topology;
 use crate::registry::Key;
@@ -17,8 +17,8 @@ use crate::supervision::Supervisor;
 
 impl Calls {
     /// Puts a message into the mailbox of a local instance.
-    pub(super) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
-        let QueuedMessage { call, payload, trace } = message;
+    pub(super) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: Queued) {
+        let Queued { call, payload, trace } = message;
         if let Some(call) = &call {
             self.delivered.insert((sequence, call.clone()));
         }

@@ -9,6 +9,7 @@
 //! | `shortcut` | the usual remote call, without a step |
 //! | `send`, `waiting` | the caller's side: choose a copy, or wait for one |
 //! | `services` | calls to a node instead of a child |
+//! | `hurry` | shortens a message's wait for room |
 //! | `deliver` | the child's side: pass a message to the mailbox or to the backlog |
 //! | `keep` | moves a backlog's messages on |
 //! | `parcels` | lets kept casts follow their child, ahead of newer messages |
@@ -35,6 +36,7 @@ mod callers;
 mod copies;
 mod deliver;
 mod dropped;
+mod hurry;
 mod inputs;
 mod inquiry;
 mod keep;
@@ -55,7 +57,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use crate::config::HubConfig;
 use crate::driver::{CallKey, DropCause};
-use crate::id::{Boot, ChildId};
+use crate::id::{Boot, ChildId, RequestId};
 use crate::migration::Migrations;
 use crate::placement::Placement;
 use crate::registry::Key;
@@ -92,6 +94,8 @@ pub(crate) struct Calls {
     /// inserted or removed.
     open: BTreeMap<u64, Box<Call>>,
     deadlines: BTreeSet<(Time, u64)>,
+    /// The numbers of the open messages that may wait for room, by their requests.
+    room_waiters: BTreeMap<RequestId, u64>,
     /// The open calls that wait for a copy of their child to come up, oldest first.
     waiting_for_copy: BTreeMap<Key, BTreeSet<u64>>,
     /// The calls that local instances have yet to answer, by the instance's sequence number.

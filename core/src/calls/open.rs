@@ -54,12 +54,16 @@ impl Calls {
     /// Opens a call under a number that was drawn for it earlier.
     pub(super) fn insert_as(&mut self, number: u64, call: Box<Call>) {
         self.deadlines.insert((call.deadline, number));
+        self.room_waiters.extend(call.room_waiter().map(|request| (request, number)));
         self.open.insert(number, call);
     }
 
     pub(super) fn remove(&mut self, number: u64) -> Option<Box<Call>> {
         let call = self.open.remove(&number)?;
         self.deadlines.remove(&(call.deadline, number));
+        if let Some(request) = call.room_waiter() {
+            self.room_waiters.remove(&request);
+        }
         invariant!(self.deadlines.len() == self.open.len(), "each open call has one deadline");
 
         if let Some(waiting) = self.waiting_for_copy.get_mut(&call.key) {

@@ -9,23 +9,21 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::backlog::Backlog;
-use super::call::wire_trace;
 use super::copies::serves;
 use super::keeper::leaves_without_copy;
 use super::mail::Parcel;
 use super::queue::{Queue, size_of};
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, DropCause, QueuedMessage, TraceContext};
+use crate::driver::{CallKey, DropCause, Queued, TraceContext};
 use crate::id::{Kind, Member, Token};
 use crate::peers::peer::Peer;
-use crate::protocol::{CallRef, CallTerms, Form, HubMessage, MailRequest, Phase, RowState, Wait, WireCast};
+use crate::protocol::{HubMessage, MailRequest, Phase, RowState, WireCast};
 use crate::registry::{Key, Row};
 use crate::request::CallError;
 use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
-use crate::wire::version::WHOLE_MOVES_SINCE;
 
 impl Calls {
     /// Announces a backlog's casts to the child's next node, which then asks for a flush. The priority lane keeps the
@@ -47,7 +45,10 @@ impl Calls {
                 .map(|peer| &peer.member),
         };
 
-        if let Some(next) = next.filter(|next| !backlog.is_announced_to(next) && takes_parcels(site, next)) {
+        if let Some(next) = next
+            && !backlog.is_announced_to(next)
+            && site.peers.of(next).is_some_and(Peer::has_sent_hello)
+        {
             step.send_priority(next, HubMessage::MailKept { id: key.id.clone() });
             backlog.casts_announced(next);
         }
@@ -59,17 +60,11 @@ impl Calls {
             return;
         }
 
-        let row = newest_active_copy(site, key, backlog);
-        let to = row
+        let to = newest_active_copy(site, key, backlog)
             .map(|row| &site.registry.host(row.host).member)
             .or_else(|| next_keeper(site, key));
         let Some(to) = to.filter(|to| site.can_call(to)) else { return };
         let Some(kind) = backlog.kind().cloned() else { return };
-
-        if let Some(row) = row.filter(|_| !takes_parcels(site, to)) {
-            let casts = self.pack(step, key, backlog, usize::MAX);
-            return self.forward_singly(step, site, key, row, &casts);
-        }
 
         if self.mail.is_window_full(&to.node) {
             return self.mail.await_window(&to.node, key, backlog.bytes().min(limits::CHUNK));
@@ -78,25 +73,6 @@ impl Calls {
         let casts = self.pack(step, key, backlog, site.config().scaled_limit(limits::CHUNK));
         backlog.parcel_sent();
         self.send_parcel(step, key, to, Parcel { kind, casts });
-    }
-
-    /// Sends plain casts to the copy in `row`, whose node is too old for parcels. That node confirms nothing. The
-    /// driver counts the casts that the link has no room for.
-    fn forward_singly(&mut self, step: &mut Step<'_>, site: &Site, key: &Key, row: &Row, casts: &Queue) {
-        let to = &site.registry.host(row.host).member;
-        for cast in casts.iter() {
-            let trace = wire_trace(cast.trace.as_ref());
-            let message = CallRef {
-                number: self.fresh_number(),
-                id: &key.id,
-                sequence: row.sequence,
-                terms: CallTerms { form: Form::Cast, wait: Wait::Never },
-                kind: None,
-                trace: trace.as_ref(),
-                payload: &cast.payload,
-            };
-            step.send(to, message.into_message(site.protocol_with(&to.node)));
-        }
     }
 
     /// Takes the oldest casts, until they have `bytes`. A cast that never was on a link may be too large for one.
@@ -141,7 +117,7 @@ impl Calls {
         self.reply(step, site, &call, reply);
     }
 
-    fn accepts_parcel(&self, site: &Site, key: &Key, backlog: &Backlog, kind: &Kind, casts: &[QueuedMessage]) -> bool {
+    fn accepts_parcel(&self, site: &Site, key: &Key, backlog: &Backlog, kind: &Kind, casts: &[Queued]) -> bool {
         let bytes = self.backlogs.bytes_with(backlog) + casts.iter().map(size_of).sum::<usize>();
         backlog.kind() == Some(kind) && !leaves_without_copy(site, key) && bytes <= limits::BACKLOG_BYTES
     }
@@ -180,15 +156,11 @@ impl Calls {
     pub(super) fn await_flush(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, key: &Key, keeper: &Member) {
         // A member that this node has dropped is greeted again at once, and may never answer.
         let is_accepted = routes.site.peers.of(keeper).is_some_and(Peer::is_accepted);
-        if is_accepted && takes_parcels(routes.site, keeper) && !self.is_full(routes) {
+        if is_accepted && !self.is_full(routes) {
             self.with_backlog(key, |_, backlog| backlog.flush_requested());
             self.send_flush(step, key, keeper);
         }
     }
-}
-
-pub(super) fn takes_parcels(site: &Site, member: &Member) -> bool {
-    site.peers.of(member).is_some() && site.protocol_to(&member.node) >= WHOLE_MOVES_SINCE
 }
 
 /// The copy on another member that gets a backlog's casts.
@@ -212,9 +184,7 @@ fn next_keeper<'a>(site: &'a Site, key: &Key) -> Option<&'a Member> {
         .view_peers()
         .filter(|peer| peer.phase() == Some(Phase::Ready))
         .map(|peer| &peer.member);
-    staying
-        .filter(|member| takes_parcels(site, member))
-        .min_by_key(|member| Some(&member.node) != successor.as_ref())
+    staying.min_by_key(|member| Some(&member.node) != successor.as_ref())
 }
 
 /// The token of the running copy that is still listed for the `sender` of a parcel, if that member is leaving.
@@ -226,6 +196,6 @@ fn listed_copy_of_leaver(site: &Site, key: &Key, sender: &Member) -> Option<Toke
     (row.state == RowState::Running && site.view.is_leaving(&sender.node)).then(|| site.registry.token(row))
 }
 
-fn unpack(cast: WireCast) -> QueuedMessage {
-    QueuedMessage::new(None, cast.payload, cast.trace.and_then(TraceContext::from_wire).map(Into::into))
+fn unpack(cast: WireCast) -> Queued {
+    Queued::new(None, cast.payload, cast.trace.and_then(TraceContext::from_wire).map(Into::into))
 }

@@ -3,7 +3,8 @@
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
-use crate::driver::{CallKey, QueuedMessage};
+use crate::driver::{CallKey, Queued};
+use crate::id::NodeId;
 use crate::protocol::Form;
 use crate::time::Time;
 
@@ -14,7 +15,7 @@ pub(super) const MESSAGE_OVERHEAD: usize = 128;
 const TRACED_MESSAGE_OVERHEAD: usize = 768;
 
 /// The bytes that a message takes at most in a backlog or a parcel.
-pub(super) fn size_of(message: &QueuedMessage) -> usize {
+pub(super) fn size_of(message: &Queued) -> usize {
     let overhead = if message.trace.is_some() {
         TRACED_MESSAGE_OVERHEAD
     } else {
@@ -26,7 +27,7 @@ pub(super) fn size_of(message: &QueuedMessage) -> usize {
 /// Messages in order, with their totals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Queue {
-    messages: VecDeque<QueuedMessage>,
+    messages: VecDeque<Queued>,
     bytes: usize,
     casts: usize,
 }
@@ -44,17 +45,17 @@ impl Queue {
         self.casts
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &QueuedMessage> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Queued> {
         self.messages.iter()
     }
 
-    pub(super) fn push(&mut self, message: QueuedMessage) {
+    pub(super) fn push(&mut self, message: Queued) {
         self.bytes += size_of(&message);
         self.casts += usize::from(message.call.is_none());
         self.messages.push_back(message);
     }
 
-    pub(super) fn pop(&mut self) -> Option<QueuedMessage> {
+    pub(super) fn pop(&mut self) -> Option<Queued> {
         let message = self.messages.pop_front()?;
         self.bytes -= size_of(&message);
         self.casts -= usize::from(message.call.is_none());
@@ -105,7 +106,7 @@ pub(super) struct Waiters {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Waiter {
-    pub(super) message: QueuedMessage,
+    pub(super) message: Queued,
     pub(super) form: Form,
     pub(super) deadline: Time,
     /// How many messages that do not wait for room had reached the backlog before this one.
@@ -137,24 +138,36 @@ impl Waiters {
         self.by_turn.insert(turn, waiter);
     }
 
-    pub(super) fn pop(&mut self) -> Option<QueuedMessage> {
+    pub(super) fn pop(&mut self) -> Option<Queued> {
         let turn = *self.by_turn.keys().next()?;
         self.remove(turn)
     }
 
     /// Removes the casts by name, oldest first.
-    pub(super) fn take_casts_by_name(&mut self) -> Vec<QueuedMessage> {
+    pub(super) fn take_casts_by_name(&mut self) -> Vec<Queued> {
         let casts = self.by_turn.iter().filter(|(_, waiter)| waiter.form == Form::Cast);
         let turns: Vec<u64> = casts.map(|(turn, _)| *turn).collect();
         turns.into_iter().filter_map(|turn| self.remove(turn)).collect()
     }
 
-    pub(super) fn pop_expired(&mut self, now: Time) -> Option<QueuedMessage> {
+    /// Lets the message with this `number` wait no longer than `until`. It keeps its turn.
+    pub(super) fn limit_wait(&mut self, caller: &NodeId, number: u64, until: Time) {
+        let is_meant = |call: &CallKey| call.number == number && call.caller.node == *caller;
+        let mut newest_first = self.by_turn.iter_mut().rev();
+        let found = newest_first.find(|(_, waiter)| waiter.message.call.as_ref().is_some_and(is_meant));
+        let Some((turn, waiter)) = found else { return };
+
+        self.deadlines.remove(&(waiter.deadline, *turn));
+        waiter.deadline = waiter.deadline.min(until);
+        self.deadlines.insert((waiter.deadline, *turn));
+    }
+
+    pub(super) fn pop_expired(&mut self, now: Time) -> Option<Queued> {
         let &(_, turn) = self.deadlines.first().filter(|(at, _)| *at <= now)?;
         self.remove(turn)
     }
 
-    fn remove(&mut self, turn: u64) -> Option<QueuedMessage> {
+    fn remove(&mut self, turn: u64) -> Option<Queued> {
         let Waiter { message, form, deadline, .. } = self.by_turn.remove(&turn)?;
         self.casts -= usize::from(form == Form::Cast);
         self.deadlines.remove(&(deadline, turn));

@@ -14,7 +14,7 @@ use super::keep::Released;
 use super::keeper::{keeper, may_lack_receiver};
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::driver::{CallKey, QueuedMessage};
+use crate::driver::{CallKey, Queued};
 use crate::id::Member;
 use crate::protocol::{Form, HubMessage, Phase};
 use crate::registry::{Key, ME, Record, Row};
@@ -23,7 +23,6 @@ use crate::requests::Caller;
 use crate::site::Site;
 use crate::spec::ChildSpec;
 use crate::step::Step;
-use crate::wire::version::KEEPERS_SINCE;
 
 /// The result of sending a message to an instance on this node.
 pub(super) struct LocalSend {
@@ -130,8 +129,7 @@ impl Calls {
         let owns_casts = self.backlogs.get(&key).is_some_and(Backlog::owns_casts);
         let keeper = if owns_casts { &site.me } else { keeper(site, &key)? };
         let is_local = *keeper == site.me;
-        let can_keep = is_local || (site.can_call(keeper) && site.protocol_to(&keeper.node) >= KEEPERS_SINCE);
-        if !can_keep {
+        if !is_local && !site.can_call(keeper) {
             return None;
         }
 
@@ -139,13 +137,13 @@ impl Calls {
         let call = self.open.get_mut(&number)?;
         if !is_local {
             call.record_sent_remotely(Destination::node(keeper, NO_INSTANCE));
-            call.transmit(step, site, number, call.options.kind.as_ref());
+            call.transmit(step, number, call.options.kind.as_ref());
             self.plan_inquiry(step.now);
             return None;
         }
 
         let kind = call.options.kind.clone();
-        let cast = QueuedMessage::new(None, call.payload.clone(), call.options.trace.clone());
+        let cast = Queued::new(None, call.payload.clone(), call.options.trace.clone());
         let Delivery { admitted, released } = self.keep_offered(step, routes, &key, kind.as_ref(), cast);
         Some(LocalSend { key, outcome: LocalOutcome { number, stays_open: false, admitted }, released })
     }
@@ -165,7 +163,7 @@ impl Calls {
         let terms = call.terms(step.now);
         let stays_open = call.stays_open();
         let caller = terms.is_answered().then(|| CallKey { caller: me.clone(), number });
-        let message = QueuedMessage::new(caller, call.payload.clone(), call.options.trace.clone());
+        let message = Queued::new(caller, call.payload.clone(), call.options.trace.clone());
 
         let Delivery { admitted, released } = self.deliver(step, routes, &key, row.sequence, message, terms);
         Some(LocalSend { key, outcome: LocalOutcome { number, stays_open, admitted }, released })
@@ -183,7 +181,7 @@ impl Calls {
             .kind
             .as_ref()
             .filter(|_| !terms.is_answered() || kind_of(record, row).is_none());
-        call.transmit(step, site, number, kind);
+        call.transmit(step, number, kind);
 
         if call.is_delayed {
             self.mail.note_delayed(&to.node, number, &call.payload);
@@ -197,18 +195,6 @@ impl Calls {
             }
             self.confirm_cast(step, number);
         }
-    }
-
-    /// Sends a call to another node's driver rather than to a child. A reserved pid addresses the driver, so no new
-    /// kind of message is needed.
-    pub(super) fn call_driver(&mut self, step: &mut Step<'_>, to: &Member, number: u64) {
-        let Some(call) = self.open.get_mut(&number) else { return };
-        let Some(sequence) = call.pid.as_ref().map(|pid| pid.sequence) else { return };
-        call.record_sent_remotely(Destination::node(to, sequence));
-
-        let id = call.key.id.clone();
-        let payload = call.payload.clone();
-        step.send(to, HubMessage::Call { number, id, sequence, reply: true, payload });
     }
 
     /// Sends the start of a get-or-start to the child's starter, and tracks it like a call. The call ends with the

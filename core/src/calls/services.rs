@@ -4,13 +4,12 @@
 use super::Calls;
 use super::call::{Destination, wire_trace};
 use crate::config::limits;
-use crate::driver::{CallKey, Effect, QueuedMessage};
+use crate::driver::{CallKey, Effect, Queued};
 use crate::id::{ChildId, NodeId, Pid};
 use crate::peers::Topology;
 use crate::protocol::CallRef;
 use crate::request::CallError;
 use crate::step::Step;
-use crate::wire::version::SERVICES_SINCE;
 
 impl Calls {
     /// Sends an open call to a service of `node`, which may be this node.
@@ -20,15 +19,12 @@ impl Calls {
         if *node == topology.me.node {
             let id = call.key.id.clone();
             let caller = CallKey { caller: topology.me.clone(), number };
-            let message = QueuedMessage::new(Some(caller), call.payload.clone(), call.options.trace.clone());
+            let message = Queued::new(Some(caller), call.payload.clone(), call.options.trace.clone());
             return self.deliver_to_service(step, topology, id, message);
         }
 
-        let to = match topology
-            .peers
-            .get(node)
-            .filter(|_| topology.protocol_with(node) >= SERVICES_SINCE)
-        {
+        // A node that has sent no hello may not run the hub, and would never answer.
+        let to = match topology.peers.get(node).filter(|peer| peer.has_sent_hello()) {
             None => return self.fail(step, number, CallError::NotFound),
             Some(peer) if peer.channel.is_congested() => return self.fail(step, number, CallError::Overloaded),
             Some(peer) => &peer.member,
@@ -45,7 +41,7 @@ impl Calls {
             trace: trace.as_ref(),
             payload: &call.payload,
         };
-        step.send(to, message.into_message(topology.protocol_with(node)));
+        step.send(to, message.into_message());
         self.plan_inquiry(step.now);
     }
 
@@ -55,9 +51,9 @@ impl Calls {
         step: &mut Step<'_>,
         topology: &Topology,
         id: ChildId,
-        message: QueuedMessage,
+        message: Queued,
     ) {
-        let QueuedMessage { call: Some(call), payload, trace } = message else { return };
+        let Queued { call: Some(call), payload, trace } = message else { return };
         if self.service_calls.len() >= limits::OPEN_REQUESTS {
             return self.reply(step, topology, &call, Err(CallError::Overloaded(id)));
         }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::strategy::{Distribution, Migration, Partition, Redundancy, Synchronization};
-use super::{ConfigError, as_text, check_duration, limits};
+use super::{ConfigError, check_duration, limits, stored};
 use crate::hashing::stable_hash;
 use crate::id::HubId;
 #[cfg(feature = "sabotage")]
@@ -40,19 +40,19 @@ pub struct HubConfig {
     /// Its name.
     pub id: HubId,
     /// Which node each child belongs to.
-    #[serde(with = "as_text")]
+    #[serde(with = "stored")]
     pub distribution: Distribution,
     /// How many copies run.
-    #[serde(with = "as_text")]
+    #[serde(with = "stored")]
     pub redundancy: Redundancy,
-    /// How a child moves.
-    #[serde(with = "as_text")]
+    /// How a child moves, and whether its state moves too.
+    #[serde(with = "stored")]
     pub migration: Migration,
     /// How changes reach the other members.
-    #[serde(with = "as_text")]
+    #[serde(with = "stored")]
     pub synchronization: Synchronization,
     /// Which side serves during a network partition.
-    #[serde(with = "as_text")]
+    #[serde(with = "stored")]
     pub partition: Partition,
     /// How many children may be moving away from this node at once, at least 1. A move counts until the child serves
     /// elsewhere. Default 256; lower it if moves are expensive. It does not limit failover or `Autonomous` moves.
@@ -207,6 +207,19 @@ impl HubConfig {
         }
     }
 
+    /// Whether the states of this hub's children move with them. That is so by default, but never with replicas, since
+    /// handover moves the state of one copy. False for a custom migration, which decides for each child.
+    #[must_use]
+    pub fn hands_over(&self) -> bool {
+        self.migration.hands_over() && !self.redundancy.is_several()
+    }
+
+    /// The migration that a hub with this configuration uses.
+    pub(crate) fn migration_in_effect(&self) -> Migration {
+        let migration = self.migration.clone();
+        if self.hands_over() { migration } else { migration.without_handover() }
+    }
+
     /// # Errors
     /// Names the first field that is out of its range.
     pub fn check(&self) -> Result<(), ConfigError> {
@@ -216,11 +229,6 @@ impl HubConfig {
         self.synchronization.check()?;
         self.partition.check()?;
 
-        if self.migration.hands_over() && self.redundancy != Redundancy::Singularity {
-            let value = format!("{:?}", self.redundancy);
-            let problem = "handover moves the state of one copy: use Singularity, or a migration without handover";
-            return Err(ConfigError::new("redundancy", value, problem));
-        }
         if self.concurrent_moves == 0 {
             return Err(ConfigError::new("concurrent_moves", 0, "must be at least 1: nothing could ever move"));
         }
@@ -240,7 +248,7 @@ impl HubConfig {
         Ok(())
     }
 
-    /// The settings that nodes send to each other, as (field name, value as text). Only the
+    /// The settings that nodes send to each other, as (field name, text for [`HubConfig::set`]). Only the
     /// [`HubConfig::shared_fields`] must be equal on all nodes.
     #[must_use]
     pub fn fields(&self) -> Vec<(SmolStr, SmolStr)> {
@@ -248,7 +256,7 @@ impl HubConfig {
         alloc::vec![
             field("distribution", self.distribution.to_string()),
             field("redundancy", self.redundancy.to_string()),
-            field("migration", self.migration.to_string()),
+            field("migration", self.migration_in_effect().to_string()),
             field("synchronization", self.synchronization.to_string()),
             field("partition", self.partition.to_string()),
             field("concurrent_moves", self.concurrent_moves.to_string()),
@@ -266,7 +274,7 @@ impl HubConfig {
     /// A hash of [`HubConfig::fields`].
     #[must_use]
     pub fn digest(&self) -> u64 {
-        self.fields().iter().fold(0, |digest, (name, value)| {
+        stored::shorten_all(self.fields()).iter().fold(0, |digest, (name, value)| {
             let text = format!("{digest:016x}{name}={value}");
             stable_hash(text.as_bytes())
         })

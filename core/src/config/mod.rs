@@ -4,6 +4,7 @@ mod hub;
 mod node;
 mod options;
 mod shared;
+pub(crate) mod stored;
 mod strategy;
 mod text;
 
@@ -19,6 +20,8 @@ pub use hub::HubConfig;
 pub use node::{MembershipConfig, NodeConfig};
 pub use options::HubOptions;
 pub(crate) use shared::SharedValues;
+#[doc(hidden)]
+pub use stored::spell_out_stored;
 pub(crate) use strategy::MoveSettings;
 pub use strategy::{
     Distribution, Factor, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
@@ -99,30 +102,6 @@ crate::debug_as_sentence!(ConfigError);
 impl ConfigError {
     pub(crate) fn new(field: &'static str, value: impl ToString, problem: &str) -> Self {
         Self { field, value: SmolStr::new(value.to_string()), problem: SmolStr::new(problem) }
-    }
-}
-
-/// Serializes strategies as their text. A custom strategy can be written but not read back.
-mod as_text {
-    use alloc::string::ToString;
-    use core::str::FromStr;
-
-    use serde::de::{Deserialize, Deserializer, Error};
-    use serde::ser::Serializer;
-    use smol_str::SmolStr;
-
-    use super::ConfigError;
-
-    pub(super) fn serialize<T: ToString, S: Serializer>(strategy: &T, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(&strategy.to_string())
-    }
-
-    pub(super) fn deserialize<'de, T, D>(from: D) -> Result<T, D::Error>
-    where
-        T: FromStr<Err = ConfigError>,
-        D: Deserializer<'de>,
-    {
-        SmolStr::deserialize(from)?.parse().map_err(D::Error::custom)
     }
 }
 

@@ -1,6 +1,8 @@
 //! The settings of a hub that [`HubConfig`](super::HubConfig) has no field for.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::de::Error;
@@ -35,13 +37,6 @@ pub struct HubOptions {
     /// The only kinds that this node can run. The hub places a child of any other kind on a node that has the kind.
     /// Default: `None`, so the node takes every kind.
     pub kinds: Option<BTreeSet<Kind>>,
-    /// Like `confirms_serving`, for a driver that sends [`ChildEvent::StateTried`](crate::driver::ChildEvent::StateTried)
-    /// instead. Its moves end before the successor has begun to serve, so they can lose states. Default: false.
-    pub reports_trials: bool,
-    /// Whether the driver answers [`Effect::BeginServing`](crate::driver::Effect::BeginServing). A move then ends only
-    /// when its successor serves, the node refuses children that fail to move here, and a new node is ready only once
-    /// moved children serve on it. Default: false.
-    pub confirms_serving: bool,
     #[doc(hidden)]
     pub accounting: Accounting,
 }
@@ -54,8 +49,6 @@ impl Default for HubOptions {
             startup_nodes: 1,
             reports_room: false,
             kinds: None,
-            reports_trials: false,
-            confirms_serving: false,
             accounting: Accounting::default(),
         }
     }
@@ -79,8 +72,6 @@ impl HubOptions {
         let moves = moves.map(|(kind, failures)| ("move_after_failures", format_smolstr!("{failures} {kind}")));
         let startup = (self.startup_nodes != 1).then(|| ("startup_nodes", self.startup_nodes.to_smolstr()));
         let room = self.reports_room.then(|| ("reports_room", true.to_smolstr()));
-        let trials = self.reports_trials.then(|| ("reports_trials", true.to_smolstr()));
-        let serving = self.confirms_serving.then(|| ("confirms_serving", true.to_smolstr()));
         let has_kinds = self.kinds.is_some().then(|| ("has_kinds", true.to_smolstr()));
         let kinds = self.kinds.iter().flatten().map(|kind| ("kind", kind.to_smolstr()));
 
@@ -98,8 +89,6 @@ impl HubOptions {
             .chain(moves)
             .chain(startup)
             .chain(room)
-            .chain(trials)
-            .chain(serving)
             .chain(has_kinds)
             .chain(kinds)
             .chain(stored)
@@ -109,14 +98,22 @@ impl HubOptions {
             .collect()
     }
 
+    /// The reverse of `fields`. The error names an option that this release lacks.
+    pub(crate) fn from_fields(fields: Vec<(SmolStr, SmolStr)>) -> Result<Self, String> {
+        let mut options = Self::default();
+        for (name, value) in fields {
+            let unknown = || format!("this release has no hub option {name:?} = {value:?}");
+            options.set(&name, &value).ok_or_else(unknown)?;
+        }
+        Ok(options)
+    }
+
     /// Sets one option from text. Returns `None` if the name is unknown or the value does not parse.
     fn set(&mut self, name: &str, value: &str) -> Option<()> {
         match name {
             "max_protocol" => self.max_protocol = value.parse().ok()?,
             "startup_nodes" => self.startup_nodes = value.parse().ok()?,
             "reports_room" => self.reports_room = value.parse().ok()?,
-            "reports_trials" => self.reports_trials = value.parse().ok()?,
-            "confirms_serving" => self.confirms_serving = value.parse().ok()?,
             "has_kinds" => self.kinds = value.parse::<bool>().ok()?.then(BTreeSet::new),
             "kind" => _ = self.kinds.as_mut()?.insert(Kind::new(value).ok()?),
             "stored_kind" => _ = self.accounting.stored_kinds.insert(Kind::new(value).ok()?),
@@ -142,11 +139,6 @@ impl Serialize for HubOptions {
 
 impl<'de> Deserialize<'de> for HubOptions {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let mut options = Self::default();
-        for (name, value) in bounded::list::deserialize::<_, (SmolStr, SmolStr)>(from)? {
-            let unknown = || D::Error::custom(format_args!("this release has no hub option {name:?} = {value:?}"));
-            options.set(&name, &value).ok_or_else(unknown)?;
-        }
-        Ok(options)
+        Self::from_fields(bounded::list::deserialize(from)?).map_err(D::Error::custom)
     }
 }

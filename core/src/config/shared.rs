@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
+use super::stored::{shorten, shorten_all, spell_out_stored};
 use super::{
     ConfigError, Distribution, HubConfig, LoadBalancer, Migration, Partition, Redundancy, Signal, Synchronization,
 };
@@ -28,7 +29,7 @@ impl HubConfig {
         let mut shared = alloc::vec![
             field("distribution", self.distribution.without_local_options().to_string()),
             field("redundancy", self.redundancy.without_local_options().to_string()),
-            field("migration", self.migration.without_local_options().to_string()),
+            field("migration", self.migration_in_effect().without_local_options().to_string()),
             field("synchronization", self.synchronization.without_local_options().to_string()),
             field("partition", self.partition.without_local_options().to_string()),
         ];
@@ -45,26 +46,48 @@ impl HubConfig {
         shared
     }
 
-    /// A setting's value as text. For a shared setting, this is the text in [`HubConfig::shared_fields`].
+    /// A setting's value as stored text. For a shared setting, that lacks the options that are local to a node.
     pub(crate) fn value_of(&self, name: &str) -> Option<SmolStr> {
         value_of(&self.shared_fields(), name)
             .cloned()
             .or_else(|| value_of(&self.fields(), name).cloned())
+            .map(shorten)
     }
 
-    /// This configuration with several shared fields set from text. `None` if the result is invalid.
+    /// This configuration with several shared fields set from stored text. `None` if the result is invalid.
     pub(crate) fn with_values<'a>(&self, fields: impl IntoIterator<Item = &'a Field>) -> Option<Self> {
         let mut config = self.clone();
-        fields.into_iter().try_for_each(|(name, value)| config.set(name, value)).ok()?;
+        fields
+            .into_iter()
+            .try_for_each(|(name, value)| config.set(name, &spell_out_stored(value)))
+            .ok()?;
         config.synchronization.keep_sync_interval(&self.synchronization);
-        config.check().is_ok().then_some(config)
+        config.check_change().is_ok().then_some(config)
     }
 
-    /// This configuration with one shared field set from text.
+    /// Checks a change of a running hub. Such a change never turns handover off as a side effect.
+    fn check_change(&self) -> Result<(), ConfigError> {
+        if self.migration.hands_over() && !self.hands_over() {
+            let problem = format!(
+                "handover moves the state of one copy: use singularity, or first set migration={}",
+                self.migration_in_effect().without_local_options()
+            );
+            return Err(ConfigError::new("redundancy", &self.redundancy, &problem));
+        }
+
+        self.check()
+    }
+
+    /// This configuration with one shared field set from an operator's text.
     pub(crate) fn with_shared(&self, name: &str, value: &str) -> Result<Self, ConfigError> {
         let mut config = self.clone();
-        config.set(name, value)?;
-        config.check()?;
+        if name == "migration" && self.redundancy.is_several() {
+            // Replicas have no handover, so here it is off unless the operator asks for it, as in stored text.
+            config.set(name, &spell_out_stored(value))?;
+        } else {
+            config.set(name, value)?;
+        }
+        config.check_change()?;
 
         let shared = config.shared_fields();
         let all = config.fields();
@@ -128,7 +151,7 @@ impl Migration {
             Migration::HotSwap { .. } => Migration::hot_swap(),
             other => return other.clone(),
         };
-        if self.hands_over() { usual.with_handover() } else { usual }
+        if self.hands_over() { usual } else { usual.without_handover() }
     }
 }
 
@@ -164,7 +187,7 @@ impl Partition {
     }
 }
 
-/// The values of the settings that nodes must agree on, as text. Cheap to clone and to compare.
+/// The values of the settings that nodes must agree on, as [stored text](super::stored). Cheap to clone and to compare.
 #[derive(Clone, Debug, Default, Eq, Hash)]
 #[expect(clippy::derived_hash_with_manual_eq, reason = "the comparison only takes a shortcut")]
 pub(crate) struct SharedValues {
@@ -193,7 +216,11 @@ impl SharedValues {
     /// Builds the settings from (name, value) pairs; `None` if there are none. Only the first 64 fields are kept, which
     /// bounds hostile input but leaves room for later releases.
     pub(crate) fn from_fields(fields: impl IntoIterator<Item = Field>) -> Option<Self> {
-        let fields: Arc<[Field]> = fields.into_iter().take(64).collect();
+        let fields: Arc<[Field]> = fields
+            .into_iter()
+            .take(64)
+            .map(|(name, value)| (name, shorten(value)))
+            .collect();
         let digest = |counts: fn(&str) -> bool| {
             let parts = fields
                 .iter()
@@ -234,11 +261,12 @@ impl SharedValues {
         theirs.differences_from(&self.fields)
     }
 
-    /// The fields whose values differ from `before`, as (name, value in `before`, value in `self`).
+    /// The fields whose values differ from `before`, as (name, value in `before`, value in `self`), spelled out
+    /// for users.
     pub(crate) fn differences_from(&self, before: &[Field]) -> Vec<Difference> {
         let differing = |(name, value): &Field| {
-            let before = value_of(before, name).filter(|before| *before != value)?;
-            Some((name.clone(), before.clone(), value.clone()))
+            let before = shorten(value_of(before, name)?.clone());
+            (before != *value).then(|| (name.clone(), spell_out_stored(&before), spell_out_stored(value)))
         };
         self.fields.iter().filter_map(differing).collect()
     }
@@ -253,8 +281,8 @@ impl SharedValues {
     /// code from `present`. Returns `None` if the node lacks a required strategy.
     pub(crate) fn applied_to(&self, wish: &HubConfig, present: &HubConfig) -> Option<HubConfig> {
         let mut config = wish.clone();
-        let wished = wish.shared_fields();
-        let effective = present.shared_fields();
+        let wished = shorten_all(wish.shared_fields());
+        let effective = shorten_all(present.shared_fields());
         for field in self.fields.iter().filter(|field| !wished.contains(field)) {
             match field.0.as_str() {
                 "distribution" if effective.contains(field) => config.distribution = present.distribution.clone(),
@@ -264,12 +292,12 @@ impl SharedValues {
                     config.synchronization = present.synchronization.clone();
                 }
                 "partition" if effective.contains(field) => config.partition = present.partition.clone(),
-                name => config.set(name, &field.1).ok()?,
+                name => config.set(name, &spell_out_stored(&field.1)).ok()?,
             }
         }
 
         config.synchronization.keep_sync_interval(&wish.synchronization);
-        (config.check().is_ok() && config.shared_fields() == *self.fields).then_some(config)
+        (config.check_change().is_ok() && Self::of(&config) == *self).then_some(config)
     }
 }
 

@@ -199,16 +199,16 @@ impl Redundancy {
 /// How a child moves. The default is cold swap, under which a child never has two instances. Take hot swap if a child
 /// is slow to start, and should pause only briefly.
 ///
-/// With *handover*, a child's state moves too. `NodeBuilder::run` turns handover on in each hub of its node. A
-/// simulation, or a node that was started in another way, needs [`Migration::with_handover`].
+/// With *handover*, a child's state moves too, if its kind provides one. Handover is on by default. A hub with replicas
+/// has none: see [`HubConfig::hands_over`](super::HubConfig::hands_over).
 ///
 /// ```
 /// # use process_hub_core::config::{HubConfig, Migration};
 /// let mut config = HubConfig::new("games".parse()?);
-/// assert!(!config.migration.hands_over());
+/// assert!(config.hands_over());
 ///
-/// config.migration = Migration::hot_swap().with_handover();
-/// assert!(config.migration.hands_over());
+/// config.migration = Migration::hot_swap().without_handover();
+/// assert!(!config.hands_over());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -216,10 +216,9 @@ impl Redundancy {
 pub enum Migration {
     /// The old copy has ended before the new one starts.
     ColdSwap {
-        /// Whether the old copy's state goes to the new one. Default false.
+        /// Whether the old copy's state goes to the new one. Default true.
         handover: bool,
-        /// How long the state of an ended copy is kept for a new owner to take it. Default 30 s. A node that
-        /// [confirms serving](crate::config::HubOptions::confirms_serving), as typed and embedded nodes do, keeps the
+        /// How long the state of an ended copy is kept for a new owner to take it. Default 30 s. The node keeps the
         /// state for at least ten minutes, unless an operator has accepted its loss.
         state_ttl: Duration,
         /// How long a copy may take to provide its state. After that the copy stays on its node, and the move is
@@ -228,7 +227,7 @@ pub enum Migration {
     },
     /// The new copy is up before the old one stops.
     HotSwap {
-        /// Whether the old copy's state, and the messages it has not handled, go to the new one. Default false.
+        /// Whether the old copy's state, and the messages it has not handled, go to the new one. Default true.
         handover: bool,
         /// How long a copy may take to provide its state. After that it resumes serving. Default 5 s.
         state_query_timeout: Duration,
@@ -269,28 +268,28 @@ impl Default for Migration {
 }
 
 impl Migration {
-    /// Cold swap without handover, all options at their defaults.
+    /// Cold swap with handover, all options at their defaults.
     #[must_use]
     pub const fn cold_swap() -> Self {
         Migration::ColdSwap {
-            handover: false,
+            handover: true,
             state_ttl: Duration::from_secs(30),
             state_query_timeout: Duration::from_secs(5),
         }
     }
 
-    /// Hot swap without handover, all options at their defaults.
+    /// Hot swap with handover, all options at their defaults.
     #[must_use]
     pub const fn hot_swap() -> Self {
         Migration::HotSwap {
-            handover: false,
+            handover: true,
             state_query_timeout: Duration::from_secs(5),
             child_migration_timeout: Duration::from_secs(10),
             retention: Duration::from_secs(5),
         }
     }
 
-    /// Turns handover on. Has no effect on `Autonomous` and `Custom`.
+    /// Turns handover on, as it is by default. Has no effect on `Autonomous` and `Custom`.
     #[must_use]
     pub fn with_handover(mut self) -> Self {
         if let Migration::ColdSwap { handover, .. } | Migration::HotSwap { handover, .. } = &mut self {
@@ -299,7 +298,16 @@ impl Migration {
         self
     }
 
-    /// Whether every child's state moves with it. False for a custom strategy, which decides for each child.
+    /// Turns handover off, so that a child starts afresh whenever it moves. Has no effect on `Autonomous` and `Custom`.
+    #[must_use]
+    pub const fn without_handover(mut self) -> Self {
+        if let Migration::ColdSwap { handover, .. } | Migration::HotSwap { handover, .. } = &mut self {
+            *handover = false;
+        }
+        self
+    }
+
+    /// Whether this strategy has handover. False for a custom strategy, which decides for each child.
     #[must_use]
     pub fn hands_over(&self) -> bool {
         matches!(self, Migration::ColdSwap { handover: true, .. } | Migration::HotSwap { handover: true, .. })
@@ -479,8 +487,8 @@ pub enum Partition {
         /// How many members a side needs. The hub admits at most `2 * quorum_size - 1` node names, because with more,
         /// two sides could both have a quorum.
         quorum_size: u32,
-        /// Whether the quorum is required from startup. If false, a node serves even before it has first seen a quorum.
-        /// Default false.
+        /// Whether the quorum is required from startup. If false, a node serves even before it has first seen a quorum,
+        /// so a child can run twice. Default true.
         startup_confirm: bool,
     },
     /// A side stops serving if it loses too many of its members within `threshold_time`. Not safe against split brain:
@@ -493,7 +501,7 @@ pub enum Partition {
     },
     /// A side stops serving unless it has a majority of the largest cluster size ever seen.
     MajorityQuorum {
-        /// The minimum assumed cluster size. Safe only if it is the true size. Default 1.
+        /// The minimum assumed cluster size. Safe only if it is the true size, so it has no default.
         initial_cluster_size: u32,
         /// Whether the assumed cluster size grows as members join. If false, members beyond that size are not admitted.
         /// Default true.

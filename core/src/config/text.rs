@@ -1,6 +1,7 @@
 //! Strategies and hub options as text, for command lines and files: `name`, `name:argument`, `name:option=value:...`.
 //!
-//! Omitted options keep their defaults. Printed text parses back to the same value.
+//! Omitted options keep their defaults. Printed text parses back to the same value. Disks and the messages between nodes
+//! hold a shorter form: see [`super::stored`].
 
 use alloc::format;
 use alloc::string::{String, ToString};
@@ -40,6 +41,11 @@ trait StrategyText: Sized {
     fn set(&mut self, _option: &str, _value: &str) -> Result<(), String> {
         Ok(())
     }
+
+    /// Why the strategy is incomplete, if it lacks an option that has no default.
+    fn missing_option(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 fn parse_strategy<T: StrategyText>(text: &str) -> Result<T, ConfigError> {
@@ -57,7 +63,10 @@ fn parse_strategy<T: StrategyText>(text: &str) -> Result<T, ConfigError> {
         set_strategy_option(&mut strategy, name, option, &value).map_err(|problem| wrong(&problem))?;
     }
 
-    Ok(strategy)
+    match strategy.missing_option() {
+        Some(problem) => Err(ConfigError::new(T::FIELD, text, problem)),
+        None => Ok(strategy),
+    }
 }
 
 fn strategy_with_defaults<T: StrategyText>(name: &str) -> Result<T, ConfigError> {
@@ -282,9 +291,7 @@ impl fmt::Display for Migration {
             Migration::Custom(own) => return write!(f, "custom {own:?}"),
         };
 
-        if self.hands_over() {
-            f.write_str(":handover")?;
-        }
+        f.write_str(if self.hands_over() { ":handover" } else { ":handover=false" })?;
         for (option, span, usual) in spans {
             write_unless_default(f, option, &DurationText(*span), &DurationText(Duration::from_secs(*usual)))?;
         }
@@ -347,16 +354,16 @@ impl fmt::Display for Synchronization {
 
 impl StrategyText for Partition {
     const FIELD: &'static str = "partition";
-    const NAMES: &'static [&'static str] = &["divergence", "static:N", "dynamic:PERCENT", "majority"];
+    const NAMES: &'static [&'static str] = &["divergence", "static:N", "dynamic:PERCENT", "majority:N"];
 
     fn named(name: &str) -> Option<Self> {
         match name {
             "divergence" => Some(Partition::Divergence),
-            "static" => Some(Partition::StaticQuorum { quorum_size: 0, startup_confirm: false }),
+            "static" => Some(Partition::StaticQuorum { quorum_size: 0, startup_confirm: true }),
             "dynamic" => {
                 Some(Partition::DynamicQuorum { quorum_size: 0, threshold_time: Self::DEFAULT_THRESHOLD_TIME })
             }
-            "majority" => Some(Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true }),
+            "majority" => Some(Partition::MajorityQuorum { initial_cluster_size: 0, track_max_size: true }),
             _ => None,
         }
     }
@@ -402,6 +409,11 @@ impl StrategyText for Partition {
 
         Ok(())
     }
+
+    fn missing_option(&self) -> Option<&'static str> {
+        matches!(self, Partition::MajorityQuorum { initial_cluster_size: 0, .. })
+            .then_some("a majority needs the cluster's size: add the number of nodes, as in majority:3")
+    }
 }
 
 impl fmt::Display for Partition {
@@ -410,7 +422,11 @@ impl fmt::Display for Partition {
             Partition::Divergence => f.write_str("divergence"),
             Partition::StaticQuorum { quorum_size, startup_confirm } => {
                 write!(f, "static:{quorum_size}")?;
-                if *startup_confirm { f.write_str(":startup-confirm") } else { Ok(()) }
+                f.write_str(if *startup_confirm {
+                    ":startup-confirm"
+                } else {
+                    ":startup_confirm=false"
+                })
             }
             Partition::DynamicQuorum { quorum_size, threshold_time } => {
                 write!(f, "dynamic:{quorum_size}")?;
@@ -422,8 +438,7 @@ impl fmt::Display for Partition {
                 )
             }
             Partition::MajorityQuorum { initial_cluster_size, track_max_size } => {
-                f.write_str("majority")?;
-                write_unless_default(f, "initial_cluster_size", initial_cluster_size, &1)?;
+                write!(f, "majority:initial_cluster_size={initial_cluster_size}")?;
                 write_unless_default(f, "track_max_size", track_max_size, &true)
             }
             Partition::Custom(own) => write!(f, "custom {own:?}"),

@@ -30,7 +30,7 @@ impl Hub {
         batch: &Arc<Batch>,
     ) {
         // No member applies the batch of a node that is not admitted, so the batch would circulate for ever.
-        if !self.site.quorum().has_room_for(&self.site, &origin.node, 0) {
+        if !self.site.quorum().has_room_for(&origin.node, 0) {
             return;
         }
 
@@ -50,7 +50,7 @@ impl Hub {
     ) {
         // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
         // asks for them again.
-        if !self.site.quorum().has_room_for(&self.site, from, 0) {
+        if !self.site.quorum().has_room_for(from, 0) {
             if let Some(channel) = self.site.membership.peers_mut().channel_mut(from) {
                 channel.note_dropped_batch();
             }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use crate::calls::{Calls, Routes};
 use crate::coordinator::Hub;
-use crate::driver::{DropCause, QueuedMessage};
+use crate::driver::{DropCause, Queued};
 use crate::id::{ChildId, RequestId};
 use crate::registry::Key;
 use crate::shortcut::Shortcut;
@@ -43,7 +43,7 @@ impl Hub {
         &mut self,
         step: &mut Step<'_>,
         sequence: u64,
-        queued: Vec<QueuedMessage>,
+        queued: Vec<Queued>,
         has_ended: bool,
     ) {
         self.with_routes(|calls, routes| calls.mailbox_returned(step, routes, sequence, queued, has_ended));

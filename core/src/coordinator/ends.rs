@@ -26,8 +26,8 @@ impl Hub {
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {
         let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
         // A successor that has never served has only aborted a move. Its child goes on, so a watch must not report it.
-        let is_successor = self.migrations.is_standby(sequence) || self.trials.origin_of(sequence).is_some();
-        let reason = if is_successor && self.migrations.confirms_serving && matches!(exit, ExitReason::Error(_)) {
+        let is_successor = self.migrations.is_standby(sequence) || self.trials.is_on_trial(sequence);
+        let reason = if is_successor && matches!(exit, ExitReason::Error(_)) {
             self.ends
                 .record(sequence, stop.or(Some(StopReason::NotNeeded)), &ExitReason::Shutdown)
         } else {

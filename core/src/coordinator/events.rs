@@ -1,13 +1,12 @@
 //! Routes the events of local instances: altered, started, failed to start, exited, replied.
 
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
-use crate::driver::{ChildEvent, ExitReason, Queued, StopReason};
+use crate::driver::{ChildEvent, ExitReason, StopReason};
 use crate::hook::HookEvent;
 use crate::protocol::RowState;
 use crate::registry::{Dot, Row};
@@ -23,7 +22,6 @@ impl Hub {
             return;
         }
 
-        let untraced = |queued: Vec<Queued>| queued.into_iter().map(Into::into).collect();
         match event {
             ChildEvent::Started => self.child_started(step, sequence),
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, truncate_error(reason)),
@@ -45,8 +43,7 @@ impl Hub {
                 self.calls
                     .child_refused(step, &self.site, &self.site.supervisor, sequence, &call)
             }
-            ChildEvent::Unhandled { queued } => self.take_mailbox_back(step, sequence, untraced(queued), true),
-            ChildEvent::TracedUnhandled { queued } => self.take_mailbox_back(step, sequence, queued, true),
+            ChildEvent::Unhandled { queued } => self.take_mailbox_back(step, sequence, queued, true),
             ChildEvent::Room { free } => {
                 self.with_routes(|calls, routes| calls.room_reported(step, routes, sequence, free))
             }
@@ -61,12 +58,8 @@ impl Hub {
             ChildEvent::Idle => self.child_is_idle(step, sequence),
             ChildEvent::MayMove => self.placement.end_notice(step, &self.site.supervisor, sequence),
             ChildEvent::State { attempt, state, queued } => {
-                self.receive_snapshot(step, sequence, attempt, state, untraced(queued))
-            }
-            ChildEvent::TracedState { attempt, state, queued } => {
                 self.receive_snapshot(step, sequence, attempt, state, queued)
             }
-            ChildEvent::StateTried { trial } => self.state_tried(step, sequence, trial),
             ChildEvent::StateTaken { result } => {
                 let next = self.migrations.child_state_taken(step, &self.site, sequence, result);
                 self.apply_handover_step(step, sequence, next);

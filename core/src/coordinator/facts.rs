@@ -99,7 +99,6 @@ impl Hub {
         }
 
         step.has_new_view = true;
-        self.placement.repeat_refusals(&mut self.outbox);
         // Children and requests may have waited for a member that the view lacks.
         self.resume_postponed();
         self.requests.wake_unacked();

@@ -3,8 +3,9 @@
 use alloc::collections::BTreeSet;
 
 use crate::coordinator::Hub;
-use crate::id::Boot;
-use crate::registry::Dot;
+use crate::id::{Boot, Member};
+use crate::protocol::WireContext;
+use crate::registry::{ALL_STARTS, Dot};
 
 const LOG: &str = "process_hub_core::hub::presence";
 
@@ -12,6 +13,39 @@ const LOG: &str = "process_hub_core::hub::presence";
 const MANY_INCARNATIONS: usize = 20_000;
 
 impl Hub {
+    /// Whether `context` says exactly which starts of this node's current boot a member has seen.
+    pub(super) fn lists_own_starts(&self, context: &WireContext) -> bool {
+        let is_own =
+            |origin: &Member| origin.node == self.site.me.node && origin.boot == self.site.presence().start_boot();
+        context.seen.iter().any(|seen| is_own(&seen.origin) && seen.upto != ALL_STARTS)
+    }
+
+    /// Reissues this node's starts if closing `incarnation` would cover them. A member has seen the starts of that
+    /// incarnation up to the counter `upto`.
+    pub(super) fn rise_above(&mut self, incarnation: &Member, upto: u64) {
+        // Closing an incarnation closes all lower boots too. So move above an earlier incarnation even if it is open
+        // here: an absent node may have closed it already.
+        let boot = incarnation.boot;
+        let mine = self.site.presence().start_boot();
+        let covers_mine = boot > mine || (boot == mine && upto == ALL_STARTS);
+        if incarnation.node == self.site.me.node && covers_mine && boot <= Boot::MAX {
+            self.reissue_starts_above(boot);
+        }
+    }
+
+    /// Reissues this node's starts if its registry has seen a start from a higher boot of this node.
+    pub(super) fn rise_above_seen_boots(&mut self) {
+        let registry = &self.site.registry;
+        let seen = registry
+            .context()
+            .iter()
+            .map(|(origin, upto, _)| (registry.origin_at(origin), upto));
+        let own = seen.filter(|(incarnation, _)| incarnation.node == self.site.me.node);
+        if let Some((highest, upto)) = own.max() {
+            self.rise_above(&highest.clone(), upto);
+        }
+    }
+
     /// Reissues this node's child starts under a boot above `closed`; otherwise they would count as removed once a node
     /// compacts the incarnations up to `closed`. Needed when this node's clock was set back.
     pub(super) fn reissue_starts_above(&mut self, closed: Boot) {

@@ -128,10 +128,7 @@ impl HubInput {
 
         match self {
             Self::Request { request, .. } => {
-                matches!(
-                    request,
-                    R::Call { .. } | R::Cast { .. } | R::TracedCall { .. } | R::TracedCast { .. } | R::Send { .. }
-                )
+                matches!(request, R::Call { .. } | R::Cast { .. } | R::Send { .. })
             }
             Self::Message { body, .. } => body.as_call().is_some() || matches!(body, M::CallReply { .. }),
             Self::Child { event, .. } => matches!(event, ChildEvent::Replied { .. } | ChildEvent::Room { .. }),
@@ -191,6 +188,7 @@ impl Hub {
                 self.get_or_starts.cancel(step, id);
                 self.monitors.cancel(step, id);
                 self.watches.cancel(step, id);
+                self.with_routes(|calls, routes| calls.hurry(step, routes, id));
             }
             HubInput::Persisted(number) => {
                 self.update_membership(step, |membership, update| membership.confirm_write(update, number))
@@ -220,11 +218,7 @@ impl Hub {
             Request::Stop { ids, options, .. } => {
                 self.requests.stop(step, &self.site, id, ids, options, self.open_requests())
             }
-            Request::Call { .. }
-            | Request::Cast { .. }
-            | Request::TracedCall { .. }
-            | Request::TracedCast { .. }
-            | Request::Send { .. } => {
+            Request::Call { .. } | Request::Cast { .. } | Request::Send { .. } => {
                 self.with_routes(|calls, routes| calls.request(step, routes, id, request));
             }
             Request::Monitor { id: child, pid, .. } => self.monitors.open(step, &self.site.registry, id, &child, pid),

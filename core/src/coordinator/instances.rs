@@ -318,7 +318,7 @@ impl Hub {
         }
 
         // A waiting state has noted its failure in its own words.
-        if !(kept && self.migrations.confirms_serving) {
+        if !kept {
             self.site
                 .supervisor
                 .note_failure(&key, &self.site.membership.me.node, reason.clone());
@@ -330,7 +330,7 @@ impl Hub {
             .supervisor
             .plan_restart(step, self.site.membership.config(), &key, Some(dot));
 
-        // The child's home may run an older release, which drops a report that overtakes its start.
+        // The child's home keeps only a limited number of reports that overtake their starts.
         self.placement.announce_unfit(&self.site, &mut self.outbox, &key);
         self.count_failure(step, &key, dot, reason.clone());
 

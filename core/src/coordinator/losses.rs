@@ -12,7 +12,6 @@ use crate::protocol::{HubMessage, Phase, RowState};
 use crate::registry::Key;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::LEAVE_ACCOUNTS_SINCE;
 
 impl Hub {
     /// Keeps all losses from now on, for [`Hub::take_losses`].
@@ -138,7 +137,7 @@ impl Hub {
         let step = &mut Step::new(self.site.config().id.clone(), now, effects);
         for peer in self.site.peers.accepted() {
             let stays = peer.phase() != Some(Phase::Leaving);
-            if stays && self.site.protocol_with(&peer.member.node) >= LEAVE_ACCOUNTS_SINCE {
+            if stays {
                 // A full link may be the very cause of the loss, so the account must not wait in its queue.
                 step.send_priority(&peer.member, HubMessage::LeaveAccount(account));
             }

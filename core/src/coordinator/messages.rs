@@ -7,7 +7,7 @@ use crate::migration::Header;
 use crate::peers::peer::Peer;
 use crate::protocol::HubMessage;
 use crate::step::{Delivery, Step};
-use crate::sync::compare::{Listing, answer_pull, compares_metadata};
+use crate::sync::compare::{Listing, answer_pull};
 use crate::time::Time;
 use crate::view::is_progress;
 
@@ -129,16 +129,7 @@ impl Hub {
             HubMessage::Resync { epoch } => self.begin_stream(step, &from.node, epoch),
             HubMessage::Pull { round, root, lives: incarnations } => {
                 self.site.membership.send_join_conditions(step, &from);
-                let with_metadata = compares_metadata(&self.site, &from.node);
-                answer_pull(
-                    step,
-                    self.site.presence(),
-                    &self.site.registry,
-                    &from,
-                    round,
-                    (root, incarnations),
-                    with_metadata,
-                )
+                answer_pull(step, self.site.presence(), &self.site.registry, &from, round, (root, incarnations))
             }
             HubMessage::Same { round, context } => self.receive_pull_same(step, &from, round, &context),
             HubMessage::Digests { round, context, buckets } => {

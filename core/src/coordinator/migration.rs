@@ -6,7 +6,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
-use crate::driver::{DropCause, Effect, QueuedMessage, StopReason};
+use crate::driver::{Effect, Queued, StopReason};
 use crate::id::ChildId;
 use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, TakerWait};
 use crate::protocol::{Act, HubMessage, RowState};
@@ -53,7 +53,6 @@ impl Hub {
             HandoverAction::Resume { lost, backs_off } => {
                 self.resume_with_new_token(step, key, sequence, lost, backs_off)
             }
-            HandoverAction::CountBelongings => self.calls.count_dropped(step, &key.id, DropCause::Unsupported, 1),
             HandoverAction::Reclaim => self.start_from_kept_state(step, key, sequence),
             HandoverAction::Serve => self.serve(step, key, sequence),
             HandoverAction::Abort => self.abort_standby(step, key, sequence),
@@ -92,7 +91,7 @@ impl Hub {
         sequence: u64,
         attempt: u32,
         state: Result<Bytes, SmolStr>,
-        queued: Vec<QueuedMessage>,
+        queued: Vec<Queued>,
     ) {
         let Some(key) = self.site.supervisor.key_of(sequence) else { return };
         self.migrations.close_mailbox(sequence, attempt);

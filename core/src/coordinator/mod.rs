@@ -12,7 +12,7 @@
 //! | `peers`, `batches`, `repair`, `incarnations` | hellos, changes and comparisons from other members |
 //! | `presence`, `settings`, `view`, `streams` | this node joins, leaves, switches settings, and sends its changes |
 //! | `facts`, `lock`, `claims` | act on a change of the membership |
-//! | `events`, `old_trials`, `requests`, `metadata` | instances' reports and callers' requests |
+//! | `events`, `requests`, `metadata` | instances' reports and callers' requests |
 //! | `reconcile` | decides on each child that an input has queued |
 //! | `migration`, `serving`, `instances`, `ends` | move, start and stop a local instance |
 //! | `trials` | whether this node can take the children that move here |
@@ -37,7 +37,6 @@ mod losses;
 mod messages;
 mod metadata;
 mod migration;
-mod old_trials;
 mod peers;
 mod presence;
 mod reconcile;
@@ -88,7 +87,6 @@ use crate::sync::outbox::Outbox;
 use crate::sync::stream::Outbound;
 use crate::time::Time;
 use crate::trials::Trials;
-use crate::wire::version::{OLDEST, PROTOCOL};
 use crate::work::Work;
 
 /// One named group of nodes and its children, as seen by one node.
@@ -426,21 +424,12 @@ impl Hub {
         self.site.sync.expedite_acks();
     }
 
-    /// Limits a new hub to protocol versions up to `max_protocol`, which is clamped to
-    /// [`VERSIONS`](crate::wire::VERSIONS).
-    #[must_use]
-    pub fn with_max_protocol(mut self, max_protocol: u16) -> Hub {
-        self.site.membership.set_max_protocol(max_protocol.clamp(OLDEST, PROTOCOL));
-        self
-    }
-
     /// Sets the options of a new hub, for tests that drive it without a node.
     #[doc(hidden)]
     pub fn set_options(&mut self, options: HubOptions) {
         self.site.membership.set_options(&options);
         self.calls.reports_room = options.reports_room;
-        self.migrations.confirms_serving = options.confirms_serving;
-        self.trials = Trials::new(&options);
+        self.trials = Trials::new(options.accounting.stored_kinds);
         self.placement.set_kinds(options.kinds);
         self.move_after_failures = options.move_after_failures;
     }

@@ -108,7 +108,9 @@ impl Hub {
             self.migrations.resend_to(member, step.now);
             self.site.membership.resend_quorum_messages(step, member);
         }
-        self.calls.inquire_after_reconnect(step, &self.site, member);
+
+        // The former link may have lost calls or replies.
+        self.calls.inquire(step, &self.site, member);
     }
 
     /// Pauses the stream of changes to a member whose link is congested and drops messages.

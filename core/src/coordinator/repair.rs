@@ -6,14 +6,14 @@ use core::time::Duration;
 use smallvec::SmallVec;
 
 use crate::coordinator::Hub;
-use crate::id::{Boot, Member, NodeId};
+use crate::id::{Member, NodeId};
 use crate::membership::Membership;
 use crate::peers::incarnations::FORGOTTEN_WINDOW;
 use crate::protocol::{Phase, WireContext};
-use crate::registry::{ALL_STARTS, BUCKETS, Context, Dot};
+use crate::registry::{BUCKETS, Context, Dot};
 use crate::saved::{RestoreError, SavedPart, Saving};
 use crate::step::Step;
-use crate::sync::compare::{AppliedListing, Listing, compares_metadata, differing_ranges, list_range, repeat_removals};
+use crate::sync::compare::{AppliedListing, Listing, differing_ranges, list_range, repeat_removals};
 use crate::sync::outbox::resolve;
 use crate::sync::{save_part, whole_context};
 
@@ -63,7 +63,7 @@ impl Hub {
         }
 
         let context = self.read_answer_context(&from.node, context);
-        let ranges = differing_ranges(&self.site.registry, theirs, compares_metadata(&self.site, &from.node));
+        let ranges = differing_ranges(&self.site.registry, theirs);
         let may_defer =
             self.serves_during_join_of(&from.node) && self.site.peers.is_large_hub(self.site.config(), step.now);
         if may_defer && self.site.sync.pulls_mut().defer(&from.node, round, &ranges) {
@@ -114,7 +114,7 @@ impl Hub {
                 .send_next_request(step, &self.site.membership, &self.site.registry, &from.node);
         };
 
-        self.site.registry.join_context(&seen);
+        self.join_context(&seen);
         self.compact_incarnations();
         if let Some(peer) = self.site.membership.peers_mut().get_mut(&from.node) {
             peer.end_comparison();
@@ -203,17 +203,16 @@ impl Hub {
 
     /// Converts another member's context to the indices by which this node identifies incarnations.
     fn context_from_wire(&mut self, wire: &WireContext) -> Context {
+        // A member that has seen this node's starts may have stopped some, and under a new boot those would return. So
+        // the starts keep their boot until `join_context`, when the removals are applied.
+        if !self.lists_own_starts(wire) {
+            for seen in &wire.seen {
+                self.rise_above(&seen.origin, seen.upto);
+            }
+        }
+
         let mut context = Context::default();
         for seen in &wire.seen {
-            // Closing an incarnation closes all lower boots too. So move above an earlier incarnation even if it is
-            // open here: an absent node may have closed it already.
-            let boot = seen.origin.boot;
-            let mine = self.site.presence().start_boot();
-            let covers_mine = boot > mine || (boot == mine && seen.upto == ALL_STARTS);
-            if seen.origin.node == self.site.me.node && covers_mine && boot <= Boot::MAX {
-                self.reissue_starts_above(boot);
-            }
-
             self.site.sync.read_seen(
                 &self.site.membership.me,
                 self.site.membership.presence(),
@@ -226,6 +225,16 @@ impl Hub {
         context
     }
 
+    /// Merges the context of a member or a disk, whose removals this node has applied.
+    fn join_context(&mut self, context: &Context) {
+        self.site.registry.join_context(context);
+
+        // A member with a gap may know of further stops.
+        if !self.site.sync.pulls().has_gap(&self.site.view) {
+            self.rise_above_seen_boots();
+        }
+    }
+
     /// Starts a save of the declared children. Does not modify the hub.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
@@ -234,10 +243,7 @@ impl Hub {
             contexts: whole_context(self.site.presence(), &self.site.registry),
             next_hash: Some(0),
         };
-        if self.site.vouches() {
-            saving.vouch();
-        }
-
+        saving.vouch();
         saving
     }
 
@@ -290,7 +296,7 @@ impl Hub {
 
         if last {
             let seen = self.context_from_wire(&listing.context);
-            self.site.registry.join_context(&seen);
+            self.join_context(&seen);
         } else {
             self.site.sync.keep_restored_context(listing);
         }
@@ -302,12 +308,10 @@ impl Hub {
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.site.quorum().known().lineage).wrapping_mul(LINEAGE_MULTIPLIER);
-        let with_metadata = true;
-        self.site.registry.digest(with_metadata)
+        self.site.registry.digest()
             ^ self.site.registry.context().digest()
             ^ self.site.presence().incarnations().digest()
             ^ lineage
-            ^ u64::from(!self.site.vouches())
     }
 }
 

@@ -54,10 +54,6 @@ impl Hub {
         }
 
         self.migrations.standby_begins(key, sequence);
-        if !self.migrations.confirms_serving {
-            return self.publish_successor(step, key, sequence);
-        }
-
         if is_outdated {
             // If the callback fails, the next copy's token must exceed this one.
             self.publish_row(key);
@@ -121,10 +117,7 @@ impl Hub {
             reached!(SuccessorOvertaken);
             return self.abort_standby(step, key, sequence);
         }
-        self.publish_successor(step, key, sequence);
-    }
 
-    fn publish_successor(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.migrations.standby_serves(sequence);
         self.site.registry.edit_own_row(key, |row| row.state = RowState::Running);
 
@@ -147,12 +140,8 @@ impl Hub {
     /// Aborts the move of a frozen copy, and lets the copy begin to serve again.
     pub(super) fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.migrations.abort_sending(step, self.site.config(), sequence);
-        if self.migrations.confirms_serving {
-            self.migrations.begin_resume(step.now, sequence);
-            self.emit_begin_serving(step, key);
-        } else {
-            self.complete_resume(step, key, sequence);
-        }
+        self.migrations.begin_resume(step.now, sequence);
+        self.emit_begin_serving(step, key);
     }
 
     /// Drops the snapshot. The reconciliation then delivers the copy's backlog.

@@ -197,17 +197,6 @@ impl Hub {
         self.site.presence().incarnations().names()
     }
 
-    /// The remembered nodes that last spoke an older protocol than this build's, and the absent nodes that this node
-    /// has not met, if an older build may have known them.
-    #[doc(hidden)]
-    pub fn older_nodes(&self) -> impl Iterator<Item = &NodeId> {
-        let newest = crate::wire::PROTOCOL;
-        self.remembered_nodes().filter(move |node| match **node == self.site.me.node {
-            true => self.site.max_protocol < newest,
-            false => self.site.presence().incarnations().may_be_below(node, newest),
-        })
-    }
-
     /// The highest protocol version that this node speaks.
     #[must_use]
     pub fn max_protocol(&self) -> u16 {

@@ -17,11 +17,6 @@ impl Hub {
                 || matches!(act, Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. });
 
         let done = match act {
-            #[expect(deprecated, reason = "drivers of the frozen interface send it")]
-            Steer::DeferMove { sequence, limit } => {
-                self.placement.set_deferral(step, &self.site.supervisor, sequence, limit);
-                Ok(())
-            }
             // A leave may be waiting for this very state.
             Steer::DropState { id: child } => self.drop_waiting_state(step, &child),
             _ if self.site.phase == Phase::Leaving => Err(SteerError::Leaving),
@@ -100,14 +95,6 @@ impl Hub {
                 } else {
                     forgotten
                 }
-            }
-            #[expect(deprecated, reason = "drivers of the frozen interface send it")]
-            Steer::Unreadable { id: child, reason } => {
-                let recorded =
-                    self.placement
-                        .record_unreadable_spec(step, &self.site, &mut self.outbox, &child, reason);
-                self.note_unreadable_spec(step, &child);
-                recorded
             }
             Steer::Pause => {
                 self.update_membership(step, |membership, update| membership.set_pause(update, true));

@@ -227,7 +227,7 @@ fn child_of_a_lost_member_is_not_started_while_its_lease_may_last() {
 #[test]
 fn view_from_before_the_first_lease_is_confirmed_again() {
     let is_no_vote = |body: &HubMessage| !matches!(body, HubMessage::LeaseGrant { .. });
-    let mut hubs = meet(&[("partition", "static:2")], is_no_vote);
+    let mut hubs = meet(&[("partition", "static:2:startup_confirm=false")], is_no_vote);
     assert!(hubs[0].is_settled() && !hubs[0].site.quorum().is_leased());
 
     run(&mut hubs, VecDeque::new(), 900..=1_500, |_| true);

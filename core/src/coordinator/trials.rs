@@ -22,7 +22,7 @@ impl Hub {
     ) {
         let reason = truncate_error(reason);
         self.migrations.keep_orphaned_snapshot(step.now, &self.site, key, sequence);
-        if self.migrations.confirms_serving && self.migrations.inherits(sequence) {
+        if self.migrations.inherits(sequence) {
             self.let_state_wait(step, key, sequence, reason.clone());
         }
 

@@ -70,9 +70,9 @@ pub enum Effect {
     /// Freeze an instance and take a snapshot of its state. The instance finishes its current message, then handles
     /// nothing until [`Effect::Serve`]. Answered by [`crate::driver::ChildEvent::State`], which includes its mailbox.
     ///
-    /// The instance stays frozen even if the snapshot fails, and [`Effect::Stop`] can still end it. `Effect::Serve`
-    /// cancels a pending snapshot: the core accepts a late answer but ignores its state. In a locked hub, a snapshot
-    /// counts until the instance's exit is reported, even after `Effect::Stop`.
+    /// The instance stays frozen even if the snapshot fails, and [`Effect::Stop`] can still end it.
+    /// [`Effect::BeginServing`] cancels a pending snapshot, and the core accepts a late answer. In a locked hub, a
+    /// snapshot counts until the instance's exit is reported, even after `Effect::Stop`.
     TakeState {
         /// Its hub.
         hub: HubId,
@@ -103,7 +103,7 @@ pub enum Effect {
         /// How long the core waits for the answer; then the state counts as refused.
         deadline: Duration,
     },
-    /// Let an instance handle messages, after it was started with `standby` or frozen by `TakeState`.
+    /// Let an instance handle messages, after it has answered [`Effect::BeginServing`] with a success.
     Serve {
         /// Its hub.
         hub: HubId,
@@ -281,8 +281,7 @@ pub enum Effect {
     /// the core keeps one that arrives ahead of the answer, in case the instance fails.
     ///
     /// Answered by [`ChildEvent::ServingBegun`](crate::driver::ChildEvent::ServingBegun), or by the instance's exit,
-    /// without a deadline. Emitted only under
-    /// [`HubOptions::confirms_serving`](crate::config::HubOptions::confirms_serving).
+    /// without a deadline. The move does not end without that answer.
     BeginServing {
         /// Its hub.
         hub: HubId,

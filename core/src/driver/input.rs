@@ -98,7 +98,8 @@ pub enum Input {
     },
     /// The caller has stopped waiting for an unanswered request. A [`Request::GetOrStart`] then makes no further
     /// attempt to start the child, and is answered at once with a timeout. A [`Request::Monitor`] is answered at once
-    /// too, as is a [`Request::Watch`]. Other kinds of request continue.
+    /// too, as is a [`Request::Watch`]. A message that [waits for room](super::SendOptions::waits_for_room) does so for
+    /// only 250 ms more, and then fails with `Overloaded`. Other kinds of request continue.
     Cancel {
         /// The request's hub.
         hub: HubId,
@@ -125,7 +126,7 @@ pub enum Input {
     Search(SearchEvent),
     /// Sends bytes to the driver of another member, which gets [`Effect::Datagram`](super::Effect::Datagram). A
     /// datagram may be lost, repeated or overtaken. It is dropped if it exceeds
-    /// [`limits::PAYLOAD`](crate::config::limits::PAYLOAD), or if the member speaks a protocol version below 4.
+    /// [`limits::PAYLOAD`](crate::config::limits::PAYLOAD), or if the member does not run the hub.
     Datagram {
         /// The hub.
         hub: HubId,
@@ -423,21 +424,6 @@ pub enum ChildEvent {
         /// The reason with which it expects to exit.
         reason: ExitReason,
     },
-    /// A [`ChildEvent::State`] whose messages keep their traces.
-    TracedState {
-        /// The attempt number, copied from the effect.
-        attempt: u32,
-        /// The instance's state.
-        #[serde(deserialize_with = "bounded::any_or_error")]
-        state: Result<Bytes, SmolStr>,
-        /// The unhandled messages from its mailbox, oldest first.
-        queued: Vec<QueuedMessage>,
-    },
-    /// A [`ChildEvent::Unhandled`] whose messages keep their traces.
-    TracedUnhandled {
-        /// The messages, oldest first.
-        queued: Vec<QueuedMessage>,
-    },
     /// The answer to [`crate::driver::Effect::BeforeMove`]: the handlers have run, so the instance may move.
     MayMove,
     /// The instance has had no message for its kind's idle time, and its mailbox is empty. The node removes the child
@@ -464,12 +450,6 @@ pub enum ChildEvent {
         /// with `false` when the snapshot begins: the effect's `deadline` counts from then.
         is_busy: bool,
     },
-    /// The report of a driver that sets [`HubOptions::reports_trials`](crate::config::HubOptions::reports_trials). Send
-    /// the first report before [`ChildEvent::StateTaken`]. A new driver sends [`ChildEvent::ServingBegun`] instead.
-    StateTried {
-        /// The result.
-        trial: Trial,
-    },
     /// The answer to [`crate::driver::Effect::BeginServing`].
     ServingBegun {
         /// After an error the instance must go on handling nothing. The core then stops it, or asks for its state.
@@ -477,69 +457,10 @@ pub enum ChildEvent {
     },
 }
 
-/// The result of giving a state to a successor, for [`ChildEvent::StateTried`].
+/// A message that an instance has not handled.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
-pub enum Trial {
-    /// The successor can serve with the state.
-    Passed,
-    /// The state was empty, or the successor has failed for a reason that lies outside its release.
-    Inconclusive,
-    /// The successor cannot decode the state.
-    Undecodable {
-        /// The error, as text for operators.
-        reason: SmolStr,
-    },
-    /// The successor has decoded the state, and may yet fail as it begins to serve. Another report follows. Repeat
-    /// this report with each new try.
-    Pending,
-    /// After [`Trial::Pending`], the successor has failed to begin serving, and has handled no message. Its state goes
-    /// on to another node, or is counted as lost. Send [`ChildEvent::Exited`] next.
-    CannotServe {
-        /// The error, as text for operators.
-        reason: SmolStr,
-        /// The state, as the successor got it.
-        #[serde(deserialize_with = "bounded::any")]
-        state: Bytes,
-        /// The belongings that came with the state.
-        belongings: Option<Box<Belongings>>,
-    },
-}
-
-impl ChildEvent {
-    /// Builds a [`ChildEvent::TracedState`] if any message has a trace. Otherwise builds a [`ChildEvent::State`], which
-    /// older releases can also read from a flight record (a saved log of inputs).
-    #[must_use]
-    pub fn state(attempt: u32, state: Result<Bytes, SmolStr>, queued: Vec<QueuedMessage>) -> Self {
-        match untraced(queued) {
-            Ok(queued) => Self::State { attempt, state, queued },
-            Err(queued) => Self::TracedState { attempt, state, queued },
-        }
-    }
-
-    /// [`ChildEvent::TracedUnhandled`] if a message has a trace, otherwise [`ChildEvent::Unhandled`].
-    #[must_use]
-    pub fn unhandled(queued: Vec<QueuedMessage>) -> Self {
-        untraced(queued).map_or_else(|queued| Self::TracedUnhandled { queued }, |queued| Self::Unhandled { queued })
-    }
-}
-
-/// Converts the messages to the older type `Queued`. If any has a trace, returns them all unchanged as the error.
-fn untraced(queued: Vec<QueuedMessage>) -> Result<Vec<Queued>, Vec<QueuedMessage>> {
-    if queued.iter().any(|message| message.trace.is_some()) {
-        return Err(queued);
-    }
-
-    Ok(queued
-        .into_iter()
-        .map(|QueuedMessage { call, payload, .. }| Queued { call, payload })
-        .collect())
-}
-
-/// A message that an instance has not handled, with its trace. This type supersedes [`Queued`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct QueuedMessage {
+pub struct Queued {
     /// The key that identifies the call in its reply; `None` for a cast (a message that expects no reply).
     pub call: Option<CallKey>,
     /// The message.
@@ -549,28 +470,12 @@ pub struct QueuedMessage {
     pub trace: Option<Trace>,
 }
 
-impl QueuedMessage {
+impl Queued {
     /// A message with these fields.
     #[must_use]
     pub fn new(call: Option<CallKey>, payload: Bytes, trace: Option<Trace>) -> Self {
         Self { call, payload, trace }
     }
-}
-
-impl From<Queued> for QueuedMessage {
-    fn from(Queued { call, payload }: Queued) -> Self {
-        Self { call, payload, trace: None }
-    }
-}
-
-/// A message that an instance has not handled.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Queued {
-    /// The key that identifies the call in its reply; `None` for a cast (a message that expects no reply).
-    pub call: Option<CallKey>,
-    /// The message.
-    #[serde(deserialize_with = "bounded::any")]
-    pub payload: Bytes,
 }
 
 /// How an instance ended.

@@ -43,9 +43,16 @@ impl SendOptions {
         }
     }
 
-    /// The options of a plain cast, whose sender waits up to 5 s for the child to come up.
+    /// The options of a cast that waits up to 5 s for room in the child's mailbox.
     #[must_use]
     pub fn cast() -> Self {
+        Self { waits_for_room: true, ..Self::cast_or_drop() }
+    }
+
+    /// The options of a cast that is answered once it is sent, and that a full mailbox drops. Its sender waits up to 5 s
+    /// for the child to come up.
+    #[must_use]
+    pub fn cast_or_drop() -> Self {
         Self { is_call: false, ..Self::call(Duration::from_secs(5)) }
     }
 
@@ -66,7 +73,7 @@ struct RecordedOptions {
     trace: Option<Trace>,
 }
 
-/// The first two variants encode like `waits_for_room`, which older records have in this place.
+/// The first two variants encode like `waits_for_room`, which some records of format 1.3 have in this place.
 #[derive(PartialEq, Serialize, Deserialize)]
 enum Manner {
     Plain,
@@ -120,6 +127,12 @@ impl Belongings {
         self.lengths() == [0; 3]
     }
 
+    /// The microseconds that [`local_time`](Self::local_time) adds.
+    #[must_use]
+    pub fn clock_offset(&self) -> i64 {
+        self.clock_offset
+    }
+
     /// Converts a time of the node that took the snapshot to this node's clock. The result is late by the time that one
     /// message took between the nodes, and never early.
     #[must_use]
@@ -155,10 +168,10 @@ pub enum DropCause {
     #[error("their receiver has ended: await a call before you stop a child, and send by name")]
     Ended,
     /// The cast found no room in the mailbox, or in the backlog in front of the mailbox.
-    #[error("the mailbox was full: send with backpressure, or raise the mailbox's capacity")]
+    #[error("the mailbox was full: use `cast` in place of `cast_or_drop`, or raise the mailbox's capacity")]
     MailboxFull,
     /// The link to the child's node was congested or closed.
-    #[error("the link to the child's node was congested or closed: send with backpressure")]
+    #[error("the link to the child's node was congested or closed: use `cast` in place of `cast_or_drop`")]
     Link,
     /// The hub keeps [`limits::BACKLOG_BYTES`](crate::config::limits::BACKLOG_BYTES) already.
     #[error("the node keeps 1 GiB of moving mailboxes already: lower `concurrent_moves` or the mailboxes' capacity")]
@@ -176,10 +189,11 @@ pub enum DropCause {
     #[error("they cannot be encoded or decoded, or exceed 512 KiB: check the kind's messages in both releases")]
     Encoding,
     /// A child's timers or watches stayed behind, which counts as one message.
-    #[error("the child's next node cannot take its timers or watches: use protocol 8, and no embedded node for timers")]
+    #[error("the child's next node cannot take its timers or watches: keep a child with timers off embedded nodes")]
     Unsupported,
-    /// Named timers were pending in an instance that ended without a handover, or whose state was merged.
-    #[error("named timers ended with their instance: keep a node up, give the hub handover, and use a quorum")]
+    /// Timers were pending in an instance that ended without a handover, or whose state was merged. A timer without a
+    /// name follows no handover.
+    #[error("timers ended with their instance: use `set_timer` in place of `run_after`, handover, and a quorum")]
     Timer,
     /// Watches or subscriptions ended although their child goes on. Each counts as one message.
     #[error(

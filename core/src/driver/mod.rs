@@ -15,10 +15,7 @@ mod trace;
 pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
 #[doc(hidden)]
 pub use held::Held;
-pub use input::{
-    CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, QueuedMessage, SearchEvent,
-    Trial,
-};
+pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, SearchEvent};
 pub use mail::{Belongings, DropCause, SendOptions};
 pub use packet::{Contents, Packet};
 pub use request::{Reply, Request};

@@ -7,7 +7,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{SendOptions, Trace};
+use super::SendOptions;
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::id::{ChildId, HubId, Pid};
 use crate::metadata::{MetadataChange, MetadataError};
@@ -61,7 +61,7 @@ pub enum Request {
         timeout: Duration,
     },
     /// Send a message to a child without waiting for a reply. Delivery is at most once. Answered as soon as the message
-    /// is sent or dropped.
+    /// is sent, so a full mailbox drops it. A [`Request::Send`] with [`SendOptions::cast`] waits for room.
     Cast {
         /// The hub.
         hub: HubId,
@@ -153,33 +153,6 @@ pub enum Request {
         /// with handover keep serving until a node takes them, within the same two thirds of `deadline`.
         guards_last_copies: bool,
     },
-    /// A [`Request::Call`] with its caller's trace, which the child's node gets in an
-    /// [`Effect::Trace`](super::Effect::Trace).
-    TracedCall {
-        /// The hub.
-        hub: HubId,
-        /// The child or instance to send the message to.
-        to: Target,
-        /// The message, opaque to the core.
-        #[serde(deserialize_with = "bounded::any")]
-        payload: Bytes,
-        /// The total time to wait, including moves and retries.
-        timeout: Duration,
-        /// The caller's span.
-        trace: Trace,
-    },
-    /// A [`Request::Cast`] with its caller's trace.
-    TracedCast {
-        /// The hub.
-        hub: HubId,
-        /// The child or instance to send the message to.
-        to: Target,
-        /// The message, opaque to the core.
-        #[serde(deserialize_with = "bounded::any")]
-        payload: Bytes,
-        /// The caller's span.
-        trace: Trace,
-    },
     /// Set and remove keys of a declared child's metadata. The child keeps running where it is. Answered by
     /// [`Reply::MetadataChanged`] once all members have the change.
     ChangeMetadata {
@@ -202,7 +175,7 @@ pub enum Request {
         /// The instance.
         pid: Pid,
     },
-    /// A call or a cast with further options. Answered by [`Reply::Call`] or [`Reply::Cast`].
+    /// A call or a cast with further options, such as a trace. Answered by [`Reply::Call`] or [`Reply::Cast`].
     Send {
         /// The hub.
         hub: HubId,

@@ -157,7 +157,7 @@ impl Hash for LocalSpan {
 }
 
 impl Trace {
-    /// Creates a trace. `context` is sent to members that support protocol version 4. `local` is the driver's own
+    /// Creates a trace. `context` travels to other members with the message. `local` is the driver's own
     /// handle of the span: it stays on this node, and is left out of flight records (saved logs of inputs).
     #[must_use]
     pub fn new(context: Option<TraceContext>, local: impl Any + Send + Sync) -> Self {

@@ -13,7 +13,6 @@ use smol_str::format_smolstr;
 use super::{Ring, stable_hash};
 use crate::id::NodeId;
 use crate::small_map::SmallMap;
-use crate::wire::version::SPREAD_SINCE;
 
 /// The number of a kind's shards. They are the children `KIND.shard.0` to `KIND.shard.255`.
 const SHARDS: u32 = 256;
@@ -26,9 +25,6 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// The first protocol version that spreads shards. While a member speaks an older one, the ring alone places them.
-    pub const SINCE: u16 = SPREAD_SINCE;
-
     /// Spreads the shards of `kind` over the nodes of `ring` for which `can_host` returns true.
     #[must_use]
     pub fn new(ring: &Ring, kind: &str, can_host: impl Fn(&NodeId) -> bool) -> Self {

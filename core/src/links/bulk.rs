@@ -11,7 +11,6 @@ use bytes::Bytes;
 use crate::driver::Packet;
 use crate::id::ChildId;
 use crate::protocol::{HubMessage, Message};
-use crate::wire::version::PARTS_SINCE;
 
 /// The maximum size in bytes of a message that may overtake others.
 const MAX_EXPRESS_BYTES: usize = 8 << 10;
@@ -120,7 +119,9 @@ impl BulkQueue {
         let first = self.regular.front()?;
         let is_shared = self.last_express.is_some_and(|place| self.pushed - place < RECENT_MESSAGES);
         let begins = self.partly_sent.is_none() && is_shared && first.weight > 2 * room;
-        if let Some(version) = version.filter(|version| begins && *version >= PARTS_SINCE) {
+        if let Some(version) = version
+            && begins
+        {
             let mut encoded = Vec::with_capacity(first.weight);
             first.message.encode(version, &mut encoded).ok()?;
             self.partly_sent = Some((encoded.into(), 0));
@@ -187,7 +188,7 @@ mod tests {
     }
 
     /// Queues a small and a large call, takes once, and queues two more calls. Returns all packets in the order taken.
-    fn large_between_small(version: u16) -> Vec<Packet> {
+    fn large_between_small(version: Option<u16>) -> Vec<Packet> {
         let mut bulk = BulkQueue::default();
         let mut messages = Vec::new();
         let id = ChildId::new("large").unwrap();
@@ -196,7 +197,7 @@ mod tests {
 
         let body = HubMessage::Call { number: 1, id, sequence: 1, reply: true, payload };
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), 3 * ROOM + 64);
-        bulk.take(ROOM, Some(version), &mut messages);
+        bulk.take(ROOM, version, &mut messages);
         for child in &["large", "a"] {
             call(&mut bulk, child, 64);
         }
@@ -213,8 +214,8 @@ mod tests {
     #[test]
     fn small_calls_to_other_children_travel_between_parts() {
         let name = |packet| callee(packet).map_or("part", ChildId::as_str);
-        let split = large_between_small(PARTS_SINCE);
-        let whole = large_between_small(PARTS_SINCE - 1);
+        let split = large_between_small(Some(crate::wire::PROTOCOL));
+        let whole = large_between_small(None);
         assert!(split.iter().map(name).eq(["a", "part", "a", "part", "part", "part", "large"]), "{}", split.len());
         assert!(whole.iter().map(name).eq(["a", "large", "large", "a"]));
 

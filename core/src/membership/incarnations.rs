@@ -50,8 +50,7 @@ impl Membership {
 
     /// Records the incarnations that a peer lists, and the past incarnations that the peer acknowledges.
     pub(crate) fn merge_incarnations(&mut self, registry: &Registry, from: &NodeId, theirs: &WireContext) {
-        let vouches = self.topology.peers.get(from).is_none_or(Peer::vouches);
-        self.presence.merge_incarnations(&self.topology, from, &theirs.names, vouches);
+        self.presence.merge_incarnations(&self.topology, from, &theirs.names);
         self.presence.record_context_acks(&self.config, registry, from, theirs);
     }
 
@@ -75,7 +74,7 @@ impl Membership {
         }
 
         self.presence
-            .merge_incarnations(&self.topology, &self.topology.me.node, &part.context.names, part.vouches());
+            .merge_incarnations(&self.topology, &self.topology.me.node, &part.context.names);
 
         let has_children = !part.entries.is_empty() || !part.is_last();
         let joins_again = has_children && self.presence.await_recovery(step, &self.config, &self.topology, registry);

@@ -72,7 +72,7 @@ impl Membership {
         }
 
         self.quorum.resend_size_reset(update.step, &self.topology, from);
-        match self.quorum.check_quorum_epoch(update.step, &self.topology, from, known) {
+        match self.quorum.check_quorum_epoch(update.step, from, known) {
             QuorumEpochOrder::Shared => {
                 self.merge_quorum_state(update, known, None);
                 self.quorum.record_ballot(ballot);
@@ -89,13 +89,12 @@ impl Membership {
             self.report_refused(step, &to.node);
         }
         self.save_promises(step);
-        self.quorum.send_answer(step, &self.topology, to, ruling);
+        self.quorum.send_answer(step, to, ruling);
     }
 
     pub(super) fn receive_lease_answer(&mut self, update: &mut Update<'_, '_>, from: &Member, answer: LeaseAnswer) {
         if self.quorum.votes_needed().is_none()
-            || self.quorum.check_quorum_epoch(update.step, &self.topology, from, answer.known)
-                != QuorumEpochOrder::Shared
+            || self.quorum.check_quorum_epoch(update.step, from, answer.known) != QuorumEpochOrder::Shared
         {
             return;
         }

@@ -56,7 +56,7 @@ impl Membership {
 
         // The member that shrinks the quorum may have missed the goodbye.
         if let Some(first) = self.topology.view.first_ready().and_then(|node| self.topology.peers.get(node)) {
-            self.quorum.send_leavers(update.step, &self.topology, &first.member);
+            self.quorum.send_leavers(update.step, &first.member);
         }
     }
 
@@ -118,7 +118,7 @@ impl Membership {
     /// before it becomes ready, so both arrive in time.
     pub(crate) fn send_join_conditions(&mut self, step: &mut Step<'_>, to: &Member) {
         self.presence.ask_to_back_off(step, &self.topology, &self.quorum, to);
-        self.quorum.send_leavers(step, &self.topology, to);
+        self.quorum.send_leavers(step, to);
     }
 
     /// Handles a message that concerns only the membership.

@@ -126,13 +126,12 @@ impl Membership {
 
     /// Lends the peers for changes to their channels, beside the configuration, the quorum and the view.
     pub(crate) fn split_for_streams(&mut self) -> (StreamOrigin<'_>, &mut Peers) {
-        let Topology { me, phase, attributes, max_protocol, peers, view } = &mut self.topology;
+        let Topology { me, phase, attributes, peers, view, .. } = &mut self.topology;
         (
             StreamOrigin {
                 config: &self.config,
                 me,
                 phase: *phase,
-                max_protocol: *max_protocol,
                 view,
                 quorum: &self.quorum,
                 labels: &attributes.labels,
@@ -157,10 +156,6 @@ impl Membership {
     /// Lends the peers for changes to their channels and comparisons. Only the membership adds, admits and drops a peer.
     pub(crate) fn peers_mut(&mut self) -> &mut Peers {
         &mut self.topology.peers
-    }
-
-    pub(crate) fn set_max_protocol(&mut self, max_protocol: u16) {
-        self.topology.max_protocol = max_protocol;
     }
 
     /// Applies the options of a new hub.

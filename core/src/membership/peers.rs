@@ -5,7 +5,6 @@ use crate::membership::{Fact, Membership, Update};
 use crate::protocol::{Hello, HubMessage, Phase, WireTerms};
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::{HELLO_VERSIONS_SINCE, METADATA_SINCE, VOUCHING_SINCE};
 
 impl Membership {
     /// Sends a hello. With `answer`, the peer is asked for a hello in return.
@@ -18,18 +17,13 @@ impl Membership {
 
         let member = peer.member.clone();
         let (position, stream_position) = peer.channel.hello_positions(update.outbox.batch_count());
-        let (config, terms) = self
-            .settings
-            .for_hello(&self.topology, self.topology.peers.get(to).and_then(|peer| peer.settings.as_ref()));
+        let (config, terms) = self.settings.for_hello(peer.settings.as_ref());
 
-        // The hellos of version 2 carry no version.
-        let protocol = Some(self.topology.max_protocol).filter(|version| *version >= HELLO_VERSIONS_SINCE);
         let hello = Hello {
             config,
             terms: WireTerms {
-                protocol,
-                lone: self.presence.announced_lone_sequence(&self.topology, update.supervisor),
-                has_older_nodes: self.topology.max_protocol >= VOUCHING_SINCE && !self.vouches(),
+                protocol: Some(self.topology.max_protocol),
+                lone: self.presence.last_lone_sequence(update.supervisor),
                 ..terms
             },
             phase: self.presence.announced_phase(self.topology.phase),
@@ -102,10 +96,5 @@ impl Membership {
         let Some(peer) = self.topology.peers.get(node) else { return };
         let could_own = peer.phase() == Some(Phase::Ready) && self.topology.view.has_member(&peer.member);
         update.push_fact(Fact::AcksEnded { node: node.clone(), acked_op: peer.acked_op(), could_own });
-    }
-
-    /// Whether no remembered node, this one included, may be too old for changes of metadata.
-    pub(crate) fn vouches(&self) -> bool {
-        self.topology.max_protocol >= METADATA_SINCE && self.presence.incarnations().vouches(&self.topology.me.node)
     }
 }

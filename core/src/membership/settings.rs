@@ -32,15 +32,14 @@ impl Membership {
         delivery: Delivery,
     ) -> Option<SettingsOffer> {
         let (agreement, settings) = self.settings.read_hello(hello, &self.config);
-        let peer = self.topology.peers.get(from)?;
+        let peer = self.topology.peers.get_mut(from)?;
         // A direct hello always counts, because the known version may have been forged.
         if delivery == Delivery::Relayed && peer.settings.as_ref().is_some_and(|known| known.is_newer_than(&settings)) {
             return None;
         }
 
         let obeys = self.topology.phase != Phase::Joining && self.topology.view.has_member(&peer.member);
-        self.settings
-            .note_peer_settings(&mut self.topology.peers, &self.quorum, from, settings.clone());
+        peer.settings = Some(settings.clone());
         Some(SettingsOffer { agreement, settings, accepts_orders: obeys })
     }
 
@@ -50,14 +49,8 @@ impl Membership {
         hello: &Hello,
         offer: SettingsOffer,
     ) -> (Option<SettingsSwitch>, Option<Vec<Difference>>) {
-        self.settings.negotiate(
-            &self.config,
-            &self.topology,
-            hello,
-            offer.agreement,
-            &offer.settings,
-            offer.accepts_orders,
-        )
+        self.settings
+            .negotiate(&self.config, hello, offer.agreement, &offer.settings, offer.accepts_orders)
     }
 
     pub(crate) fn shares_quorum_rule(&self, node: &NodeId) -> bool {

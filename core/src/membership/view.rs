@@ -55,10 +55,6 @@ impl Membership {
         }
 
         let previous_ring = self.topology.view.ring().clone();
-        self.topology
-            .view
-            .note_protocols(self.topology.max_protocol, &self.topology.peers);
-
         let span = (update.step.now, update.step.now + self.barrier_timeout());
         let stage = self.join_stage();
         self.topology
@@ -99,9 +95,8 @@ impl Membership {
     /// Sends a hello to newly admitted members whose batches of updates this node has dropped, so that they send those
     /// batches again.
     fn greet_admitted(&mut self, update: &mut Update<'_, '_>) {
-        let admitted = |peer: &Peer| {
-            peer.channel.has_dropped_batches() && self.quorum.has_room_for(&self.topology, &peer.member.node, 0)
-        };
+        let admitted =
+            |peer: &Peer| peer.channel.has_dropped_batches() && self.quorum.has_room_for(&peer.member.node, 0);
         for node in &self.topology.peers.names(admitted) {
             self.send_hello(update, node, false);
         }

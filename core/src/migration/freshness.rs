@@ -20,11 +20,10 @@ use crate::site::Site;
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::HISTORY_SINCE;
 use crate::work::Work;
 
 /// How long this node waits, in addition to `stop_timeout`, for the members to report which children they started in
-/// its absence. The limit is needed because a relaying node that runs an older release may never forward the question.
+/// its absence. The limit is needed because a member that no link or relay reaches never reports.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The states that this node kept through a loss of quorum and has not yet proven to be the newest, and the evidence
@@ -110,15 +109,9 @@ fn leased_rule(quorum: &Quorum) -> Option<QuorumRule> {
     Some(QuorumRule { quorum_epoch: quorum.known().epoch, needed })
 }
 
-/// The members of the view that can report their history, this node included.
-fn members_with_history(site: &Site) -> BTreeSet<Member> {
-    let speaks = |node: &&NodeId| site.protocol_with(node) >= HISTORY_SINCE;
-    site.view
-        .members()
-        .keys()
-        .filter(speaks)
-        .map(|node| site.process_of(node))
-        .collect()
+/// The members of the view, this node included.
+fn members(site: &Site) -> BTreeSet<Member> {
+    site.view.members().keys().map(|node| site.process_of(node)).collect()
 }
 
 impl Migrations {
@@ -238,7 +231,7 @@ impl Migrations {
     }
 
     pub(crate) fn history_for(&self, site: &Site, asker: &NodeId, since: u64) -> WireHistory {
-        let witnesses = members_with_history(site);
+        let witnesses = members(site);
         self.proof
             .history
             .report(&site.process_of(asker), since, |member| witnesses.contains(member))
@@ -291,7 +284,7 @@ impl Migrations {
         let baseline = self.proof.baseline.as_ref().filter(|_| step.now < inquiry.until);
         let Some((baseline, rule)) = baseline.zip(leased_rule(site.quorum())) else { return Some(Evidence::default()) };
         let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
-        let silent: Vec<Member> = members_with_history(site).into_iter().filter(is_due).collect();
+        let silent: Vec<Member> = members(site).into_iter().filter(is_due).collect();
         if silent.is_empty() {
             return Some(Evidence::from_reports(baseline, rule, &core::mem::take(&mut inquiry.reports)));
         }

@@ -262,7 +262,7 @@ impl Migrations {
         sequence: u64,
     ) -> Option<HandoverAction> {
         let deadline = site.move_settings(key).query_timeout;
-        let holds_snapshot = self.confirms_serving && self.is_standby(sequence) && !self.inherits(sequence);
+        let holds_snapshot = self.is_standby(sequence) && !self.inherits(sequence);
         let taker = self.taker_mut(sequence)?;
         let transfer = taker.transfer.as_mut()?;
         let why = transfer.purpose.clone();
@@ -361,7 +361,7 @@ impl Migrations {
             // Reconcile the child: a move of this copy may have been waiting for the merge to end.
             step.queue_reconcile(&key);
         } else if let Err(reason) = result {
-            if from.0 != site.me || !self.confirms_serving {
+            if from.0 != site.me {
                 step.report_state_refused(&key, &site.me.node, &reason);
             }
             return Some(HandoverAction::Fail(reason));

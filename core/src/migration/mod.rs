@@ -106,8 +106,8 @@ pub(crate) struct ReceivedState {
     /// The instance that offered the state.
     source_instance: InstanceRef,
     checksum: u64,
-    /// The fencing token of the copy that produced the state. Before protocol version 4, offers carry no id, so only
-    /// this token identifies a kept state that is offered again in the name of another instance.
+    /// The fencing token of the copy that produced the state. If an offer carries no id, only this token identifies a
+    /// kept state that is offered again in the name of another instance.
     token: Option<Token>,
     result: Result<(), SmolStr>,
     /// True if the state was given for a merge. False for a handover, whose sender may have resumed serving since.
@@ -169,8 +169,6 @@ pub(crate) enum HandoverAction {
         lost: InstanceRef,
         backs_off: bool,
     },
-    /// Count the timers and watches that an older node cannot take.
-    CountBelongings,
     /// Start a copy with the kept state.
     Reclaim,
     /// Let the standby begin to serve.
@@ -216,8 +214,6 @@ pub(crate) struct Migrations {
     proof: FreshnessProof,
     outage: Outage,
     taker_wait: Option<TakerWait>,
-    /// See [`HubOptions::confirms_serving`](crate::config::HubOptions::confirms_serving).
-    pub(crate) confirms_serving: bool,
     lost_states: u64,
 }
 

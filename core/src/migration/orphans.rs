@@ -5,11 +5,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use bytes::Bytes;
-
-use crate::driver::Belongings;
 use crate::id::{Member, NodeId};
-use crate::migration::{Migrations, Source, Stage};
+use crate::migration::{Migrations, Source};
 use crate::protocol::RowState;
 use crate::registry::{Key, Row};
 use crate::site::Site;
@@ -84,34 +81,5 @@ impl Migrations {
 
         // A sender that returns from a lock must not go on with its own copy of this state.
         self.proof.history.standby_served(sequence);
-    }
-
-    /// Makes the snapshot that a running successor has returned its own last snapshot, which this node keeps once the
-    /// instance has ended. Returns false if the instance ends already, or takes part in another transfer.
-    pub(crate) fn take_snapshot_back(
-        &mut self,
-        now: Time,
-        site: &Site,
-        key: &Key,
-        sequence: u64,
-        state: Bytes,
-        belongings: &Belongings,
-    ) -> bool {
-        let has_snapshot = self.source(sequence).is_some_and(|source| source.stage != Stage::Freezing);
-        if has_snapshot || self.taker(sequence).is_some() || site.is_ending(sequence) {
-            return false;
-        }
-
-        let mut source = Source::new(key.clone(), self.next_attempt(), now, Duration::ZERO);
-        source.stage = Stage::Ending;
-        source.stage_deadline = None;
-        source.identity.belongings = belongings.lengths();
-        self.add_source(sequence, source);
-
-        self.store_snapshot(site, sequence, belongings.append_to(state));
-        if let Some(source) = self.source_mut(sequence) {
-            source.identity.clock_offset = belongings.clock_offset;
-        }
-        true
     }
 }

@@ -165,9 +165,8 @@ impl Migrations {
         named: (&NodeId, u64),
     ) -> Result<InstanceRef, Option<HandoverAction>> {
         let to = site.find_remote(key, named, RowState::Standby).ok_or(None)?;
-        // A kept state's token counts too, if a `begin_serving` that has failed here may have used that token.
-        let has_used_token = |row: &&Row| row.state == RowState::Running || self.confirms_serving;
-        let mine = site.registry.own_row(key).filter(has_used_token);
+        // A kept state's token counts too, since a `begin_serving` that has failed here may have used that token.
+        let mine = site.registry.own_row(key);
         let is_older = |row: &Row| site.target(row) == to && mine.is_some_and(|mine| has_stale_token(row, mine));
         let is_abandoned = self.is_abandoned(sequence, &to);
         if !is_abandoned && !site.registry.peer_rows(key).any(is_older) {
@@ -334,7 +333,10 @@ impl Migrations {
             (stage @ (Stage::Frozen | Stage::Kept), Some(Act::HandOver(node, to))) => {
                 source.has_lost_conflict &= stage == Stage::Kept;
                 match self.eligible_standby(step, site, key, sequence, (&node, to)) {
-                    Ok(to) => return self.send_state(step, site, sequence, to, StateUse::Handover),
+                    Ok(to) => {
+                        self.send_state(step, site, sequence, to, StateUse::Handover);
+                        return None;
+                    }
                     Err(_) if stage == Stage::Frozen => return self.abort_move(step.now, &site.view, sequence),
                     Err(next) => return next,
                 }
@@ -346,7 +348,8 @@ impl Migrations {
                 source.has_lost_conflict = true;
                 let token = source.token.clone();
                 if let Some((to, token)) = site.find_remote(key, (&node, to), RowState::Running).zip(token) {
-                    return self.send_state(step, site, sequence, to, StateUse::Merge { token });
+                    self.send_state(step, site, sequence, to, StateUse::Merge { token });
+                    return None;
                 }
             }
             (Stage::Kept, Some(Act::Run)) => {
@@ -391,7 +394,7 @@ impl Migrations {
                     && site
                         .find_remote(key, (&sending.to.0.node, sending.to.1), RowState::Running)
                         .is_some() => {}
-            ReceiverStatus::Replaced if merges_by_id(site, site.protocol()) => {
+            ReceiverStatus::Replaced if merges_by_id(site) => {
                 return self.keep_for_merge(step, key, sequence);
             }
             ReceiverStatus::Replaced | ReceiverStatus::Served if sending.committed => {
@@ -512,16 +515,6 @@ impl Migrations {
         let committed = source.is_committed();
 
         if source.stage_deadline.is_none_or(|until| until > now) {
-            if self.is_too_new_for_relays(site, sequence) {
-                // The receiver may have a part of this state, so the state alone goes to another standby.
-                if stage == Stage::Frozen {
-                    return self.abort_move(now, &site.view, sequence);
-                }
-                self.abort_sending(step, site.config(), sequence);
-                step.queue_reconcile(&key);
-                return None;
-            }
-
             self.send_chunks(step, site, sequence, Transmission::Repeat);
             return None;
         }

@@ -10,7 +10,6 @@ use crate::protocol::{HandoverStep, HubMessage, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
-use crate::wire::version::{STATE_IDS_SINCE, WHOLE_MOVES_SINCE};
 
 /// The messages of a transfer that [`Migrations::send_chunks`] sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,9 +32,9 @@ pub(super) fn send_step(
     step.send(member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: handover_step });
 }
 
-/// Whether this hub merges the states of duplicate copies, and protocol `version` identifies each state by an id.
-pub(super) fn merges_by_id(site: &Site, version: u16) -> bool {
-    site.config().partition == Partition::Divergence && version.min(site.max_protocol) >= STATE_IDS_SINCE
+/// Whether this hub merges the states of duplicate copies, and so identifies each state by an id.
+pub(super) fn merges_by_id(site: &Site) -> bool {
+    site.config().partition == Partition::Divergence
 }
 
 impl Migrations {
@@ -46,23 +45,19 @@ impl Migrations {
         sequence: u64,
         to: InstanceRef,
         why: StateUse,
-    ) -> Option<HandoverAction> {
+    ) {
         invariant!(
             !self.proof.is_unproven(sequence),
             "[proven] a state is offered before it is proven to be the newest"
         );
-        let with_id = merges_by_id(site, site.protocol_of(&to.0.node));
 
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.
         let renewed = if why == StateUse::Handover { None } else { Some(self.next_attempt()) };
-        let source = self.source_mut(sequence)?;
+        let Some(source) = self.source_mut(sequence) else { return };
         if let Some(attempt) = renewed {
             source.attempt = attempt;
         }
-
-        let takes_belongings = site.protocol_to(&to.0.node) >= WHOLE_MOVES_SINCE;
-        let left_behind = if takes_belongings { None } else { source.take_belongings() };
 
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;
@@ -76,13 +71,9 @@ impl Migrations {
 
         source.is_proven_newest = false;
         let mut sending = Sending::new(to, token, why, step.now);
-        sending.has_state_id = with_id;
+        sending.has_state_id = merges_by_id(site);
         source.sending = Some(sending);
         self.send_chunks(step, site, sequence, Transmission::Next);
-
-        // Subscribers learn of their gap by themselves.
-        let has_lost_some = left_behind.is_some_and(|it| !(it.timers.is_empty() && it.watches.is_empty()));
-        has_lost_some.then_some(HandoverAction::CountBelongings)
     }
 
     pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64, transmission: Transmission) {
@@ -119,18 +110,6 @@ impl Migrations {
         for part in parts {
             send_step(step, &key, sequence, attempt, &to, part);
         }
-    }
-
-    /// Whether a transfer cannot go on, because no relay to its receiver carries an offer with belongings.
-    pub(super) fn is_too_new_for_relays(&self, site: &Site, sequence: u64) -> bool {
-        let Some(source) = self.source(sequence) else { return false };
-        let receiver = source
-            .receiver()
-            .filter(|to| site.peers.of(to).is_some_and(|peer| peer.channel.relay_protocol().is_some()));
-
-        source.has_belongings()
-            && !source.is_committed()
-            && receiver.is_some_and(|to| site.protocol_to(&to.node) < WHOLE_MOVES_SINCE)
     }
 
     /// Whether an answer belongs to a transfer that is not committed yet.

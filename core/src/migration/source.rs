@@ -172,23 +172,6 @@ impl Source {
         self.sending.as_ref().map(|sending| &sending.to.0)
     }
 
-    /// Whether the snapshot ends with belongings.
-    pub(super) fn has_belongings(&self) -> bool {
-        self.identity.belongings != [0; 3]
-    }
-
-    /// Removes the belongings from the snapshot, and returns them.
-    pub(super) fn take_belongings(&mut self) -> Option<Belongings> {
-        if !self.has_belongings() {
-            return None;
-        }
-
-        let mut state = self.state.clone()?;
-        let belongings = Belongings::split_from(&mut state, core::mem::take(&mut self.identity.belongings));
-        self.set_snapshot(state);
-        Some(belongings)
-    }
-
     /// The next messages to send: first the offer, then chunks as far as the receiver's window allows.
     pub(crate) fn next_messages(&mut self, now: Time) -> alloc::vec::Vec<HandoverStep> {
         let mut parts = alloc::vec::Vec::new();

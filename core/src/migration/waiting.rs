@@ -195,9 +195,7 @@ impl Migrations {
     /// When a state stops waiting for an instance. `None` if only `state_ttl` applies.
     pub(super) fn wait_limit(&self, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
         // A state that awaits a merge belongs to a child that serves.
-        let source = self
-            .source(sequence)
-            .filter(|source| self.confirms_serving && !source.has_lost_conflict)?;
+        let source = self.source(sequence).filter(|source| !source.has_lost_conflict)?;
         let record = site.registry.record(key)?;
         let kind = &record.winner()?.spec.kind;
 

@@ -9,12 +9,12 @@ use crate::config::limits;
 use crate::driver::{ExitReason, StopReason};
 use crate::id::{Boot, ChildId, NodeId};
 use crate::monitor::EndReason;
+use crate::peers::peer::Peer;
 use crate::protocol::HubMessage;
 use crate::site::Site;
 use crate::step::Step;
 use crate::supervision::{Supervisor, describe_exit};
 use crate::time::Time;
-use crate::wire::version::{END_REASONS_SINCE, WHOLE_MOVES_SINCE};
 
 /// The most reasons that wait to be sent. Further questions are dropped, and their senders repeat them.
 const MAX_UNSENT_REASONS: usize = 16 * limits::BATCH;
@@ -85,12 +85,9 @@ impl EndReasons {
         reason
     }
 
-    /// Queues a reason for each member that can have watches.
+    /// Queues a reason for each peer that runs the hub.
     pub(super) fn tell_all(&mut self, site: &Site, sequence: u64, reason: &EndReason) {
-        let watching = site
-            .peers
-            .names(|peer| site.protocol_with(&peer.member.node) >= WHOLE_MOVES_SINCE);
-        for node in watching {
+        for node in site.peers.names(Peer::has_sent_hello) {
             self.unsent.insert((node, sequence), reason.clone());
         }
     }
@@ -116,7 +113,6 @@ impl EndReasons {
 
     /// Sends up to `most` reasons. A member that misses a reason asks again.
     pub(crate) fn send(&mut self, step: &mut Step<'_>, site: &Site, most: usize) {
-        let topology = site;
         let boot = site.presence().pid_boot();
         let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
         let parts = due
@@ -124,11 +120,7 @@ impl EndReasons {
             .flat_map(|of_node| of_node.chunks(limits::FEW));
         for part in parts {
             let ((node, _), _) = &part[0];
-            let recipient = topology
-                .peers
-                .get(node)
-                .filter(|_| topology.protocol_with(node) >= END_REASONS_SINCE);
-            if let Some(peer) = recipient {
+            if let Some(peer) = site.peers.get(node) {
                 let ends = part.iter().map(|((_, sequence), reason)| (*sequence, reason.clone())).collect();
                 step.send(&peer.member, HubMessage::Ended { boot, ends });
             }

@@ -1,7 +1,6 @@
 //! One child's watches, and the form in which they travel. The typed driver and embedded nodes share both.
 //!
-//! Older nodes cannot decode [`WatchFrom::CurrentMark`]. So it travels as two entries, which they read as a plain mark:
-//! the end of the watch, and then its mark.
+//! [`WatchFrom::CurrentMark`] has no tag on the wire. It travels as two entries: the end of the watch, and then its mark.
 
 use alloc::vec::Vec;
 
@@ -93,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_current_mark_travels_in_entries_that_older_nodes_know() {
+    fn a_current_mark_travels_as_two_entries() {
         let name = (HubId::new("h").unwrap(), ChildId::new("c").unwrap());
         let entry = Some(WatchFrom::CurrentMark(WatchMark(0, 7)));
 

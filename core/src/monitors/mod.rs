@@ -26,7 +26,6 @@ use crate::site::Site;
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::END_REASONS_SINCE;
 pub(crate) use ends::EndReasons;
 pub(crate) use watches::Watches;
 
@@ -114,10 +113,7 @@ fn next_action<'a>(
     }
 
     let is_in_view = is_listed || site.registry.shown().any(|it| it.node == pid.node && it.boot == pid.boot);
-    let host = topology
-        .peers
-        .get(&pid.node)
-        .filter(|_| is_in_view && topology.protocol_with(&pid.node) >= END_REASONS_SINCE);
+    let host = if is_in_view { topology.peers.get(&pid.node) } else { None };
     match host {
         Some(peer) if peer.channel.is_congested() => WatchAction::Retry,
         Some(peer) => WatchAction::Ask { host: &peer.member, repeats: !is_listed },

@@ -23,13 +23,7 @@ impl Presence {
     /// Merges another member's list of node incarnations. The list cannot retire a member that this node sees as up:
     /// only the membership protocol decides that. Nor can it change the boot that an accepted member uses in its start
     /// ids, unless that member sent the list.
-    pub(crate) fn merge_incarnations(
-        &mut self,
-        topology: &Topology,
-        from: &NodeId,
-        received: &[WireLife],
-        vouches: bool,
-    ) {
+    pub(crate) fn merge_incarnations(&mut self, topology: &Topology, from: &NodeId, received: &[WireLife]) {
         for WireLife { member: Member { node, boot }, mints, forgotten } in received {
             if *node == topology.me.node || (*boot).max(*mints) > Boot::MAX {
                 continue;
@@ -50,7 +44,6 @@ impl Presence {
                     .record(node, Incarnation { boot: *boot, start_boot: *mints, forgotten: *forgotten });
             }
         }
-        self.incarnations.note_source(&topology.me.node, vouches);
     }
 
     /// The node names that have past incarnations to close, not counting the latest `past_lives` incarnations of each,

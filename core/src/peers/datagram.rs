@@ -8,12 +8,11 @@ use crate::id::NodeId;
 use crate::peers::Topology;
 use crate::protocol::HubMessage;
 use crate::step::Step;
-use crate::wire::version::DATAGRAMS_SINCE;
 
 impl Topology {
     pub(crate) fn send_datagram(&self, step: &mut Step<'_>, to: &NodeId, payload: Bytes) {
         if let Some(peer) = self.peers.get(to)
-            && peer.protocol.min(self.max_protocol) >= DATAGRAMS_SINCE
+            && peer.has_sent_hello()
             && payload.len() <= limits::PAYLOAD
         {
             step.send(&peer.member, HubMessage::Datagram { payload });

@@ -22,7 +22,6 @@ use crate::quorum::margin::format_names;
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::DEPARTURES_SINCE;
 
 /// How often a node that waits to leave announces that again, since messages may be lost and members may join.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_millis(500);
@@ -157,9 +156,7 @@ impl Presence {
         } else {
             intent.as_ref().map(|intent| intent.ticket)
         };
-        if topology.protocol_with(&to.node) >= DEPARTURES_SINCE {
-            step.send_priority(to, HubMessage::Departure { ticket, clock: *clock, answer });
-        }
+        step.send_priority(to, HubMessage::Departure { ticket, clock: *clock, answer });
     }
 
     pub(crate) fn receive_departure(
@@ -240,7 +237,7 @@ impl Presence {
             };
             match intent.answers.get(&peer.member) {
                 Some(ticket) => ticket.is_none_or(|ticket| (ticket, node) > (intent.ticket, &topology.me.node)),
-                None => !needs_answers || peer.protocol.min(topology.max_protocol) < DEPARTURES_SINCE,
+                None => !needs_answers,
             }
         };
 

@@ -116,9 +116,9 @@ impl Presence {
     pub(crate) fn ask_to_back_off(&self, step: &mut Step<'_>, topology: &Topology, quorum: &Quorum, to: &Member) {
         let Some(peer) = topology.peers.of(to).filter(|peer| peer.phase() == Some(Phase::Joining)) else { return };
         let until = peer.since + quorum.fence_duration() * self.crashes.back_off(&to.node, peer.pid_boot, peer.since);
-        let request = HubMessage::BackOff { span: until.since(step.now) };
-        if until > step.now && !quorum.is_locked() && topology.protocol_with(&to.node) >= request.since() {
-            step.send(to, request);
+        if until > step.now && !quorum.is_locked() {
+            let span = until.since(step.now);
+            step.send(to, HubMessage::BackOff { span });
         }
     }
 

@@ -7,13 +7,12 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Hello, Phase};
 use crate::step::Delivery;
 use crate::supervision::Supervisor;
-use crate::wire::version::{OLDEST, VOUCHING_SINCE};
+use crate::wire::version::OLDEST;
 
 impl Peer {
     /// Records the protocol version in a hello. Returns the delivery as which to treat the hello.
     pub(crate) fn hello_arrived(&mut self, hello: &Hello, delivery: Delivery) -> Delivery {
-        self.protocol = hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST));
-        self.vouches = self.protocol >= VOUCHING_SINCE && !hello.terms.has_older_nodes;
+        self.protocol = Some(hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST)));
         self.hello_sent_at = None;
 
         // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like
@@ -47,7 +46,6 @@ impl Presence {
 
         let incarnation = Incarnation { boot: peer.member.boot, start_boot: hello.minted, forgotten: false };
         self.incarnations.record(&peer.member.node, incarnation);
-        self.incarnations.note_protocol(&peer.member.node, peer.protocol);
 
         match delivery {
             // A direct hello's attributes apply regardless of their version: a forged relayed hello may have used the

@@ -13,7 +13,6 @@ use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 use crate::ordered::OrderedSet;
 use crate::protocol::WireLife;
-use crate::wire::version::METADATA_SINCE;
 
 /// The newest known incarnation of one node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -60,11 +59,6 @@ pub(crate) struct Incarnations {
     has_newly_forgotten: bool,
     digest: u64,
     acks: BTreeMap<NodeId, Acks>,
-    /// The protocol versions of those incarnations in `names` whose hellos this node has accepted.
-    protocols: BTreeMap<NodeId, u16>,
-    /// Whether the incarnations that this node has not met may run an old build: a peer or a saved list that may have
-    /// named them has not [vouched](Self::vouches) for them.
-    doubts_unmet: bool,
 }
 
 /// The most node names in the table, including those that an operator has marked as forgotten. This limits the memory
@@ -133,10 +127,6 @@ impl Incarnations {
                 false => (&mut self.names, &mut self.forgotten),
             };
 
-            if incarnation.forgotten || known.is_some_and(|known| known.boot != incarnation.boot) {
-                let was_old = self.protocols.remove(node).is_some_and(|protocol| protocol < METADATA_SINCE);
-                self.doubts_unmet |= was_old && !incarnation.forgotten;
-            }
             from.remove(node);
             to.insert(node.clone(), incarnation);
         }
@@ -167,37 +157,6 @@ impl Incarnations {
         self.record(node, incarnation);
         self.has_newly_forgotten = true;
         Some(incarnation)
-    }
-
-    pub(super) fn note_protocol(&mut self, node: &NodeId, protocol: u16) {
-        if self.names.contains_key(node) {
-            self.protocols.insert(node.clone(), protocol);
-        }
-    }
-
-    /// The protocol version of a name's newest incarnation, if this node has met that incarnation.
-    pub(crate) fn protocol_of(&self, node: &NodeId) -> Option<u16> {
-        self.protocols.get(node).copied()
-    }
-
-    /// Whether another node is known to speak less than `protocol`, or is in doubt.
-    pub(crate) fn may_be_below(&self, node: &NodeId, protocol: u16) -> bool {
-        self.protocol_of(node).map_or(self.doubts_unmet, |known| known < protocol)
-    }
-
-    /// Whether no other remembered node may be too old for changes of metadata. Hellos and saved lists pass this on.
-    pub(crate) fn vouches(&self, me: &NodeId) -> bool {
-        self.protocols.values().all(|protocol| *protocol >= METADATA_SINCE)
-            && !(self.doubts_unmet && self.has_unmet(me))
-    }
-
-    /// Records whether a source of names vouches for them. A doubt ends once all names are met or forgotten.
-    pub(crate) fn note_source(&mut self, me: &NodeId, vouches: bool) {
-        self.doubts_unmet = (self.doubts_unmet || !vouches) && self.has_unmet(me);
-    }
-
-    fn has_unmet(&self, me: &NodeId) -> bool {
-        self.names().any(|node| node != me && !self.protocols.contains_key(node))
     }
 
     pub(crate) fn has_newly_forgotten(&self) -> bool {

@@ -4,11 +4,10 @@
 
 use crate::config::HubConfig;
 use crate::id::{Boot, NodeId};
-use crate::peers::{Peers, Presence, Topology};
+use crate::peers::{Peers, Presence};
 use crate::registry::{Dot, Row};
 use crate::supervision::Supervisor;
 use crate::time::Time;
-use crate::wire::version::LONE_STARTS_SINCE;
 
 /// The lowest counter in the id of a child start that a node accepts before it has met another node. Ordinary counters,
 /// which begin at 1, never get this high.
@@ -47,15 +46,7 @@ impl Presence {
 
     /// The sequence number of the last instance that this node started before it met another node, as announced in its
     /// hellos; 0 if there is none.
-    pub(crate) fn announced_lone_sequence(&self, topology: &Topology, supervisor: &Supervisor) -> u64 {
-        if topology.max_protocol < LONE_STARTS_SINCE {
-            0
-        } else {
-            self.last_lone_sequence(supervisor)
-        }
-    }
-
-    fn last_lone_sequence(&self, supervisor: &Supervisor) -> u64 {
+    pub(crate) fn last_lone_sequence(&self, supervisor: &Supervisor) -> u64 {
         match self.peer_contact {
             PeerContact::AloneSince(_) => supervisor.last_sequence(),
             PeerContact::Met { last_lone_sequence: lone } => lone,

@@ -60,10 +60,8 @@ pub(crate) struct Peer {
     last_start_at: Time,
     pub(crate) channel: Channel,
 
-    /// The highest protocol version that the peer speaks, according to its hello.
-    pub(super) protocol: u16,
-    /// Whether the last hello has ruled out old builds among the nodes that the peer remembers.
-    pub(super) vouches: bool,
+    /// The highest protocol version that the peer speaks; `None` until its first hello.
+    pub(super) protocol: Option<u16>,
     next_hello_at: Time,
     hello_wait: Duration,
     /// When this node sent its last hello, unless a hello has arrived since, or the content has changed.
@@ -71,10 +69,6 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn vouches(&self) -> bool {
-        self.vouches
-    }
-
     pub(crate) fn new(member: Member, now: Time) -> Self {
         Self {
             pid_boot: member.boot,
@@ -90,8 +84,7 @@ impl Peer {
             is_refusal_reported: false,
             released_round: None,
             last_start_at: Time(0),
-            protocol: crate::wire::version::OLDEST,
-            vouches: false,
+            protocol: None,
             next_hello_at: now + MIN_HELLO_INTERVAL,
             hello_wait: MIN_HELLO_INTERVAL,
             hello_sent_at: None,
@@ -239,8 +232,9 @@ impl Peer {
         self.pid_boot
     }
 
-    pub(crate) fn protocol(&self) -> u16 {
-        self.protocol
+    /// Whether the peer is known to run the hub. Its hello need not have been accepted.
+    pub(crate) fn has_sent_hello(&self) -> bool {
+        self.protocol.is_some()
     }
 
     pub(crate) fn last_start_at(&self) -> Time {
@@ -272,10 +266,5 @@ impl Peer {
                 names: u32::try_from(taken).unwrap_or(u32::MAX),
             });
         }
-    }
-
-    #[cfg(test)]
-    pub(crate) fn with_protocol(self, protocol: u16) -> Self {
-        Self { protocol, ..self }
     }
 }

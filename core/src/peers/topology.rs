@@ -8,7 +8,7 @@ use crate::id::{Member, NodeId};
 use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::step::Step;
 use crate::view::View;
-use crate::wire::version::{CHANGING_SETTINGS_SINCE, OLDEST};
+use crate::wire::version::OLDEST;
 
 /// This node, its peers and the installed view. Only the membership changes these.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -56,7 +56,7 @@ impl Topology {
         if *node == self.me.node {
             return self.max_protocol;
         }
-        self.peers.get(node).map_or(OLDEST, |peer| peer.protocol)
+        self.peers.get(node).and_then(|peer| peer.protocol).unwrap_or(OLDEST)
     }
 
     /// The highest protocol version that both this node and `node` speak.
@@ -66,6 +66,7 @@ impl Topology {
 
     /// The highest protocol version whose messages reach `node`. Without a link, the relays may limit it. Use it to
     /// choose a message whose sender waits for the answer.
+    #[expect(dead_code, reason = "only a build with two protocol versions has gates to compare this with")]
     pub(crate) fn protocol_to(&self, node: &NodeId) -> u16 {
         let relayed = self.peers.get(node).and_then(|peer| peer.channel.relay_protocol());
         self.protocol_with(node).min(relayed.unwrap_or(u16::MAX))
@@ -78,11 +79,6 @@ impl Topology {
             .keys()
             .map(|node| self.protocol_of(node))
             .fold(self.max_protocol, u16::min)
-    }
-
-    /// Whether this node is limited to protocol version 2, in which settings never change.
-    pub(crate) fn has_fixed_settings(&self) -> bool {
-        self.max_protocol < CHANGING_SETTINGS_SINCE
     }
 
     /// See [`Hub::protocols`](crate::Hub::protocols).

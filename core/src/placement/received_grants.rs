@@ -108,7 +108,7 @@ impl Placement {
                 Some(Act::End(why))
             }
             _ => {
-                // An older release drops a report that overtakes its start, and no grant would reveal that.
+                // The home may have had no room for a report that overtook its start, and no grant would reveal that.
                 self.announce_unfit(site, outbox, key);
                 work.keep_misplaced(key);
                 None

@@ -16,7 +16,6 @@ use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::sync::outbox::Outbox;
 use crate::view::ViewMember;
-use crate::wire::version::REFUSALS_SINCE;
 use crate::work::{Job, Work};
 
 /// A node with more kinds announces none, so that the fact fits a frame.
@@ -27,8 +26,6 @@ const MAX_KNOWN_KINDS: usize = 1_024;
 pub(crate) struct AllRefusals {
     own_kinds: Option<KnownKinds>,
     own: Arc<Refusals>,
-    /// Whether `own` has changed since the hub was opened.
-    has_changed: bool,
     peers: BTreeMap<NodeId, (Member, Arc<Refusals>)>,
     /// The other members that have refusals from their trials.
     troubled_peers: BTreeSet<NodeId>,
@@ -144,20 +141,12 @@ impl Placement {
         queue_differences(work, before, &after);
         outbox.set_refusals(after.clone());
         self.refusals.own = after;
-        self.refusals.has_changed = true;
     }
 
     /// Adds this node's refusals to the opening of a stream.
     pub(crate) fn list_refusals(&self, opening: &mut Outbox) {
         if self.refusals.own.version > 0 {
             opening.set_refusals(self.refusals.own.clone());
-        }
-    }
-
-    /// Repeats a change in a new view: an older member that has passed the change on has dropped it.
-    pub(crate) fn repeat_refusals(&self, outbox: &mut Outbox) {
-        if self.refusals.has_changed {
-            self.list_refusals(outbox);
         }
     }
 
@@ -208,8 +197,7 @@ impl Placement {
     /// The part of [`Self::refusal_of`] that comes from the node's trials.
     fn failure_on_states(&self, site: &Site, node: &NodeId, key: &Key, record: &Record) -> Option<&SmolStr> {
         let refusal = self.refusals.of(site, node)?.of_kind(&record.winner()?.spec.kind)?;
-        let may_be_outdated = *node != site.me.node && site.protocol() < REFUSALS_SINCE;
-        if may_be_outdated || refusal.retried.as_ref() == Some(&key.id) {
+        if refusal.retried.as_ref() == Some(&key.id) {
             return None;
         }
 
@@ -219,9 +207,9 @@ impl Placement {
         (refusal.names(&key.id) || refuses_kind).then_some(&refusal.reason)
     }
 
-    /// Whether this node's trials refuse the child, and all members understand that refusal.
+    /// Whether this node's trials refuse the child.
     pub(crate) fn has_announced_failure_on(&self, site: &Site, key: &Key) -> bool {
-        if self.refusals.own.failed.is_empty() || site.protocol() < REFUSALS_SINCE {
+        if self.refusals.own.failed.is_empty() {
             return false;
         }
 

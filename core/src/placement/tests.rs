@@ -16,7 +16,7 @@ use crate::step::Step;
 use crate::sync::outbox::Outbox;
 
 const MAJORITY: (&str, &str) = ("partition", "majority:3");
-const HOT: (&str, &str) = ("migration", "hot");
+const HOT: (&str, &str) = ("migration", "hot:handover=false");
 
 fn node(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
@@ -171,7 +171,11 @@ fn node_gives_its_claim_up_if_a_restart_could_be_a_second_copy() {
         |site, key| _ = site.run_on("b", key),
         |site, _| _ = site.with_step(|site, step| site.membership.break_continuity(step, &node("b"))),
     ];
-    for (event, migration) in events.into_iter().zip(["cold", "cold", "hot"]) {
+    for (event, migration) in
+        events
+            .into_iter()
+            .zip(["cold:handover=false", "cold:handover=false", "hot:handover=false"])
+    {
         let mut site = Site::settled(&[MAJORITY, ("migration", migration)]);
         let [own, foreign] = ["a", "b"].map(|home| site.declare_at(home));
         let placement = Placement::default();

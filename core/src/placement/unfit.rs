@@ -36,7 +36,6 @@ use crate::step::{Step, truncate_error};
 use crate::sync::StreamedState;
 use crate::sync::outbox::Outbox;
 use crate::view::Owners;
-use crate::wire::version::FAILING_SINCE;
 
 /// Why a member cannot run a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -131,10 +130,9 @@ impl Site {
         self.registry.winner(key).map(|start| start.dot)
     }
 
-    /// Whether failures move children. A guided child stays on its nodes, and an older home would never replace an
-    /// owner that has given the child up.
+    /// Whether failures move children. A guided child stays on its nodes.
     fn moves_failing_children(&self) -> bool {
-        self.config().distribution != Distribution::Guided && self.protocol() >= FAILING_SINCE
+        self.config().distribution != Distribution::Guided
     }
 }
 

@@ -52,20 +52,20 @@ pub struct WireMetadata {
 
 /// The values that are attached to the starts of a listing or of a saved part.
 ///
-/// Without metadata, the encoding is the list of pins that all releases read. Otherwise that list has two more
+/// Without metadata, the encoding is the list of pins. Otherwise that list has two more
 /// elements: a pin of `NO_START`, and a `MetadataTail`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WireAttached {
     /// The pins.
     pub pins: Vec<WireAssign>,
-    /// The changed metadata. Since protocol version 7.
+    /// The changed metadata.
     pub metadata: Vec<WireMetadata>,
 }
 
 /// No start has this id, since counters begin at 1.
 const NO_START: WireDot = WireDot { origin: u16::MAX, counter: 0 };
 
-/// Begins with a zero. An older decoder reads the zero as an empty child id, and so fails instead of misreading.
+/// Begins with a zero, which no pin does: it would be an empty child id.
 #[derive(Serialize, Deserialize)]
 struct MetadataTail(u8, #[serde(with = "bounded::list")] Vec<WireMetadata>);
 

@@ -113,23 +113,23 @@ pub struct Batch {
     /// The placement orders (grants) that the sender issues for the children whose placement it decides.
     #[serde(skip)]
     pub grants: Vec<WireGrant>,
-    /// Starts whose specs the sender cannot read, applied with the failures. Since protocol version 3.
+    /// Starts whose specs the sender cannot read, applied with the failures.
     #[serde(skip)]
     pub unreadable: Vec<WireFailure>,
-    /// The receivers that acknowledge this batch at once. Since protocol version 5.
+    /// The receivers that acknowledge this batch at once.
     #[serde(skip)]
     pub prompt: Prompt,
-    /// The acknowledgements that the sender had deferred. Since protocol version 5.
+    /// The acknowledgements that the sender had deferred.
     #[serde(skip)]
     pub acks: Vec<WireAck>,
     /// Starts that keep failing on the sender, applied with the failures. Each has the version of the start's pin at
-    /// that time plus one, or 0 if it had no pin. Since protocol version 5.
+    /// that time plus one, or 0 if it had no pin.
     #[serde(skip)]
     pub failing: Vec<(WireFailure, u64)>,
-    /// Changed metadata, applied with the pins. Since protocol version 7.
+    /// Changed metadata, applied with the pins.
     #[serde(skip)]
     pub metadata: Vec<WireMetadata>,
-    /// The children that the sender cannot take, if that has changed. Applied first. Since protocol version 9.
+    /// The children that the sender cannot take, if that has changed. Applied first.
     #[serde(skip)]
     pub refusals: Option<Arc<Refusals>>,
 }
@@ -143,7 +143,7 @@ impl Batch {
         declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len() + self.failing.len()
     }
 
-    /// Whether the batch uses a field that protocol version 5 has added.
+    /// Whether the batch uses a field that [`Tail::Version5`] is the first to have.
     pub(crate) fn needs_version_5(&self) -> bool {
         self.prompt != Prompt::All || !self.acks.is_empty() || !self.failing.is_empty()
     }

@@ -56,8 +56,7 @@ pub struct Assignment {
     #[serde(with = "bounded::list")]
     pub nodes: Vec<NodeId>,
     /// Whether the pin was written under a distribution that replaces absent nodes. Under the guided distribution,
-    /// where callers choose the nodes, such a pin does not count as a caller's choice. Nodes before protocol version 4
-    /// keep and forward this flag, but neither set nor read it.
+    /// where callers choose the nodes, such a pin does not count as a caller's choice.
     pub is_preference: bool,
 }
 

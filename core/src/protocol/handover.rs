@@ -45,8 +45,7 @@ pub enum HandoverStep {
     Commit,
     /// Cancels the move: the source keeps serving, and the target instance must end.
     Abort,
-    /// An `Offer` that identifies its state, so that no copy merges a state that it already includes. Since protocol
-    /// version 4.
+    /// An `Offer` that identifies its state, so that no copy merges a state that it already includes.
     OfferWithId {
         /// The size of the state, in bytes.
         len: u64,
@@ -60,8 +59,7 @@ pub enum HandoverStep {
         #[serde(with = "bounded::list")]
         includes: Vec<u64>,
     },
-    /// An `OfferWithId` whose bytes end with the child's [belongings](crate::driver::Belongings). Since protocol
-    /// version 8.
+    /// An `OfferWithId` whose bytes end with the child's [belongings](crate::driver::Belongings).
     OfferWhole {
         /// The size of the state and the belongings, in bytes.
         len: u64,

@@ -91,23 +91,19 @@ pub(crate) struct CallRef<'a> {
 }
 
 impl CallRef<'_> {
-    /// The shortest form that says all that this protocol version can say.
-    pub(crate) fn into_message(self, version: u16) -> HubMessage {
-        use crate::wire::version::{TRACES_SINCE, WHOLE_MOVES_SINCE};
-
+    /// The shortest form that says all about this message.
+    pub(crate) fn into_message(self) -> HubMessage {
         let Self { number, sequence, terms, .. } = self;
         let id = self.id.clone();
         let payload = self.payload.clone();
         let reply = terms.is_answered();
         let has_terms = terms.wait != Wait::Never || terms.form == Form::PinnedCast || self.kind.is_some();
         match self.trace.cloned() {
-            trace if has_terms && version >= WHOLE_MOVES_SINCE => {
+            trace if has_terms => {
                 HubMessage::CallWithTerms { number, id, sequence, terms, kind: self.kind.cloned(), trace, payload }
             }
-            Some(trace) if version >= TRACES_SINCE => {
-                HubMessage::TracedCall { number, id, sequence, reply, payload, trace }
-            }
-            _ => HubMessage::Call { number, id, sequence, reply, payload },
+            Some(trace) => HubMessage::TracedCall { number, id, sequence, reply, payload, trace },
+            None => HubMessage::Call { number, id, sequence, reply, payload },
         }
     }
 }

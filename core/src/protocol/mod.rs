@@ -96,8 +96,7 @@ pub enum Message {
         /// The recipient that could not be reached.
         to: Member,
     },
-    /// Asks the receiver to send one keep-alive now, and no unsolicited ones on this link. Older versions receive this
-    /// message as a keep-alive.
+    /// Asks the receiver to send one keep-alive now, and no unsolicited ones on this link.
     Ping,
     /// A piece of a large encoded message. Small calls and probes travel between the pieces.
     Part {
@@ -347,7 +346,7 @@ pub enum HubMessage {
         answer: bool,
     },
     /// Asks to remove a node's name from the quorum, because an operator has run `forget` for that node at the sender.
-    /// Repeated in each lease round until the name is removed. Since protocol version 4.
+    /// Repeated in each lease round until the name is removed.
     Retire {
         /// The epoch of the sender's quorum state (`Known::epoch`).
         epoch: u32,
@@ -369,8 +368,7 @@ pub enum HubMessage {
         /// The responder's report.
         history: WireHistory,
     },
-    /// A [`HubMessage::Call`] with its caller's trace context. On a link of an older version it is sent as a plain
-    /// call.
+    /// A [`HubMessage::Call`] with its caller's trace context.
     TracedCall {
         /// The caller's number for this call; never reused.
         number: u64,
@@ -423,7 +421,7 @@ pub enum HubMessage {
         #[serde(with = "bounded::list")]
         ends: Vec<(u64, EndReason)>,
     },
-    /// A [`HubMessage::Call`] with further terms. A link of an older version carries it without them.
+    /// A [`HubMessage::Call`] with further terms.
     CallWithTerms {
         /// The caller's number for this call; never reused.
         number: u64,

@@ -8,7 +8,7 @@ use smol_str::SmolStr;
 use crate::id::{ChildId, Kind};
 use crate::wire::bounded;
 
-/// All that a member's release cannot take. Since protocol version 9.
+/// All that a member's release cannot take.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Refusals {
     /// Counts the changes in this incarnation. The higher version wins.
@@ -36,8 +36,7 @@ pub struct Refusal {
     pub children: Vec<ChildId>,
     /// Whether the member refuses all other children of the kind too, except those that it has already.
     pub is_whole: bool,
-    /// Only earlier builds set and read this field. Their homes then send the member untried children whose states have
-    /// no other place.
+    /// Unused, but a byte on the wire. A node sends false.
     pub is_last_resort: bool,
     /// The one child that the member wants to try again.
     pub retried: Option<ChildId>,

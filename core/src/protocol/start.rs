@@ -1,6 +1,6 @@
 //! The wire encoding of a get-or-start between two nodes.
 //!
-//! The wire has no tag for [`HubMessage::StartOnce`]. All protocol versions encode it as a call to an instance
+//! The wire has no tag for [`HubMessage::StartOnce`]. It travels as a call to an instance
 //! that cannot exist, and the codec converts between the two.
 
 use alloc::string::String;

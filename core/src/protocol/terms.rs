@@ -24,19 +24,20 @@ const SEEN: &str = "settings seen";
 const ORDERED: &str = "settings ordered";
 const PROTOCOL: &str = "protocol";
 const LONE: &str = "lone instances";
+/// A field that the previous release may send. It is ignored, and must not count as a setting.
 const OLDER: &str = "older nodes";
 
 /// The sender's settings, the counters that rank them against other members' settings, and its highest protocol
 /// version.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WireTerms {
-    /// The sender's whole effective configuration, so that the receiver can report which fields differ.
+    /// The sender's whole effective configuration. No receiver reads it.
     pub all: Vec<Field>,
     /// The effective settings that members must share.
     pub shared: Vec<Field>,
     /// The shared settings that the sender is configured with; empty if they equal the effective ones.
     pub wished: Vec<Field>,
-    /// How often the shared settings were changed. `None` in protocol version 2, whose settings are fixed.
+    /// How often the shared settings were changed. Every hello must have this field; `None` counts as 0.
     pub generation: Option<u64>,
     /// The largest number of members that the hub has had under these settings. In a conflict between settings of the
     /// same generation, the higher number wins.
@@ -53,13 +54,11 @@ pub struct WireTerms {
     pub orders: Vec<Field>,
     /// The sender's configured values that are overridden by an operator's change at run time.
     pub overridden: Vec<Field>,
-    /// The sender's highest protocol version. `None` in version 2.
+    /// The sender's highest protocol version. Every hello must have this field; `None` counts as the oldest.
     pub protocol: Option<u16>,
     /// The sequence number of the last instance that the sender started before it had met another node, or 0 if there
-    /// is none. Since protocol version 4.
+    /// is none.
     pub lone: u64,
-    /// Whether the sender remembers a node that may speak a protocol before 7. Since protocol version 8.
-    pub has_older_nodes: bool,
 }
 
 impl WireTerms {
@@ -95,7 +94,6 @@ impl WireTerms {
             (ORDERED, self.ordered.clone()),
             (PROTOCOL, self.protocol.map(|version| version.to_smolstr())),
             (LONE, unless_zero(self.lone)),
-            (OLDER, unless_zero(self.has_older_nodes.into())),
         ];
 
         list.extend(
@@ -126,7 +124,7 @@ impl From<Vec<Field>> for WireTerms {
                 ORDERED => terms.ordered = Some(value.clone()),
                 PROTOCOL => terms.protocol = value.parse().ok(),
                 LONE => terms.lone = number(),
-                OLDER => terms.has_older_nodes = number() > 0,
+                OLDER => {}
                 other => {
                     let Self { shared, wished, orders, overridden, .. } = &mut terms;
                     let lists = [(SHARED, shared), (WISHED, wished), (ORDER, orders), (OVERRIDDEN, overridden)];

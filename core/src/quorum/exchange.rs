@@ -12,7 +12,6 @@ use crate::protocol::{HubMessage, Known, Phase, Standing, WireLoss, WireMemory};
 use crate::request::ResetError;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::QUORUM_EPOCHS_SINCE;
 
 /// The epoch of a member's lease message, compared with this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,18 +35,12 @@ pub(crate) enum MergeOutcome {
 impl Quorum {
     /// Compares the epoch of the quorum state in a member's lease message with this node's.
     ///
-    /// A lease message carries no node names, and a cluster size is safe to adopt only together with its names. So
-    /// between nodes of protocol version 4, the message counts only if both are in the same epoch. Otherwise the node
-    /// in the later epoch sends its whole quorum state, including the names.
-    pub(crate) fn check_quorum_epoch(
-        &self,
-        step: &mut Step<'_>,
-        topology: &Topology,
-        from: &Member,
-        theirs: Known,
-    ) -> QuorumEpochOrder {
+    /// A lease message carries no node names, and a cluster size is safe to adopt only together with its names. So the
+    /// message counts only if both nodes are in the same epoch. Otherwise the node in the later epoch sends its whole
+    /// quorum state, including the names.
+    pub(crate) fn check_quorum_epoch(&self, step: &mut Step<'_>, from: &Member, theirs: Known) -> QuorumEpochOrder {
         let epoch = self.known().epoch;
-        if theirs.epoch == epoch || topology.protocol_with(&from.node) < QUORUM_EPOCHS_SINCE {
+        if theirs.epoch == epoch {
             QuorumEpochOrder::Shared
         } else if theirs.epoch < epoch {
             self.send_memory(step, from);
@@ -104,19 +97,16 @@ impl Quorum {
     }
 
     /// Whether `node` may be a member, if `beside` other new names are admitted together with it.
-    pub(crate) fn has_room_for(&self, topology: &Topology, node: &NodeId, beside: usize) -> bool {
-        self.has_place_for(node, beside) && !self.awaits_name_list(topology, node)
+    pub(crate) fn has_room_for(&self, node: &NodeId, beside: usize) -> bool {
+        self.has_place_for(node, beside) && !self.awaits_name_list(node)
     }
 
     /// Whether `node` is missing from the quorum's names, and is admitted only once it sends a list of names from the
     /// current epoch that includes it. After the first epoch names may have been removed, and a running peer may not
     /// know that its own name was.
-    fn awaits_name_list(&self, topology: &Topology, node: &NodeId) -> bool {
+    fn awaits_name_list(&self, node: &NodeId) -> bool {
         let memory = &self.memory;
-        memory.known().epoch > 0
-            && self.admits_by_quorum()
-            && !memory.names().contains(node)
-            && topology.protocol_with(node) >= QUORUM_EPOCHS_SINCE
+        memory.known().epoch > 0 && self.admits_by_quorum() && !memory.names().contains(node)
     }
 
     /// Adds the members of the view that count towards the quorum to the quorum's names. With `unlisted`, it also adds
@@ -128,7 +118,7 @@ impl Quorum {
             // The view may lag behind the epoch, and must not bring back a name that the epoch has dropped.
             let is_admitted = match *node == topology.me.node {
                 true => self.standing == Standing::Counted && !self.is_surplus(node),
-                false => !self.awaits_name_list(topology, node),
+                false => !self.awaits_name_list(node),
             };
             if is_admitted || unlisted {
                 self.admit(node);

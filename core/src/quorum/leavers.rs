@@ -14,7 +14,6 @@ use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;
 use crate::protocol::HubMessage;
 use crate::step::Step;
-use crate::wire::version::QUORUM_EPOCHS_SINCE;
 
 /// The incarnation in which each node has left. It has no more entries than the quorum has names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -54,11 +53,10 @@ impl Quorum {
     }
 
     /// Sends `to` the leavers and the size to shrink to, if there are any.
-    pub(crate) fn send_leavers(&self, step: &mut Step<'_>, topology: &Topology, to: &Member) {
+    pub(crate) fn send_leavers(&self, step: &mut Step<'_>, to: &Member) {
         let size = self.memory.shrink_plan.target_size;
-        let message = HubMessage::Leavers { members: self.leavers(), epoch: self.known().epoch, size };
-        if (size.is_some() || !self.leavers.boots.is_empty()) && topology.protocol_with(&to.node) >= message.since() {
-            step.send(to, message);
+        if size.is_some() || !self.leavers.boots.is_empty() {
+            step.send(to, HubMessage::Leavers { members: self.leavers(), epoch: self.known().epoch, size });
         }
     }
 
@@ -71,11 +69,7 @@ impl Quorum {
             if !self.memory.has_place(&node) || incarnations.get(&node).is_some_and(|newest| newest.boot > boot) {
                 self.leavers.boots.remove(&node);
                 self.leavers.has_changed = true;
-            } else if self.tracks_max_size()
-                && size > configured
-                && topology.protocol() >= QUORUM_EPOCHS_SINCE
-                && self.is_removable(topology, &node)
-            {
+            } else if self.tracks_max_size() && size > configured && self.is_removable(topology, &node) {
                 self.plan_removal(&node, false, configured);
             }
         }

@@ -9,7 +9,6 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::SAVED_BALLOTS_SINCE;
 
 /// The progress that a round has made, beyond extending the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -320,15 +319,9 @@ impl Quorum {
 
     /// Sends the answer to a lease request. If it depends on state that is not saved to disk yet, or this node
     /// abstains, it is weakened, and owed again afterwards.
-    pub(crate) fn send_answer(
-        &mut self,
-        step: &mut Step<'_>,
-        topology: &Topology,
-        to: &Member,
-        prepared: PreparedAnswer,
-    ) {
+    pub(crate) fn send_answer(&mut self, step: &mut Step<'_>, to: &Member, prepared: PreparedAnswer) {
         let PreparedAnswer {
-            answer: LeaseAnswer { round, mut granted, marked_epoch: mut mark, mut standing, known },
+            answer: LeaseAnswer { round, granted, marked_epoch: mark, mut standing, known },
             is_counted_voter: counts,
             ..
         } = prepared;
@@ -337,13 +330,6 @@ impl Quorum {
         if counts && (!votes || known != self.known()) {
             reached!(AnswerAwaitsDisk);
             self.owe_answer(to, round);
-
-            // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
-            // saved. So withhold the mark, and grant only if the grant is a vote.
-            if topology.protocol_of(&to.node) < SAVED_BALLOTS_SINCE {
-                granted = granted && votes;
-                mark = 0;
-            }
         }
 
         if counts && (self.witnesses_needed.is_some() || (granted && !votes)) {

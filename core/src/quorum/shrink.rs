@@ -15,7 +15,6 @@ use crate::protocol::{HubMessage, Known, Phase, Standing};
 use crate::small_map::SmallMap;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::version::{QUORUM_EPOCHS_SINCE, RETIREMENTS_SINCE};
 
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
 /// the list, since any of them may become first.
@@ -95,17 +94,11 @@ impl Quorum {
     /// remaining removal that the operator ordered at this node.
     pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>, topology: &Topology) {
         self.prune_removals(topology);
-        if topology.max_protocol < RETIREMENTS_SINCE {
-            return;
-        }
 
         let memory = &self.memory;
         for node in memory.shrink_plan.operator_removals() {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
-            let members = topology
-                .peers
-                .values()
-                .filter(|peer| topology.view.has_member(&peer.member) && peer.protocol() >= RETIREMENTS_SINCE);
+            let members = topology.peers.values().filter(|peer| topology.view.has_member(&peer.member));
             for peer in members {
                 step.send_priority(&peer.member, request.clone());
             }
@@ -136,8 +129,7 @@ impl Quorum {
         }
 
         let known = self.known();
-        let leads =
-            topology.view.first_ready() == Some(&topology.me.node) && topology.protocol() >= QUORUM_EPOCHS_SINCE;
+        let leads = topology.view.first_ready() == Some(&topology.me.node);
         // A step of an incomplete view, or without a lease, could race with a step of another view.
         let is_settled = topology.view.is_complete() && !self.locked;
         if !(leads && is_settled && self.view_has_recorded(topology, |theirs| theirs.epoch == known.epoch)) {

@@ -20,7 +20,6 @@ use crate::id::NodeId;
 use crate::metadata::{MetadataChange, MetadataError};
 use crate::protocol::{VersionedKey, VersionedMetadata};
 use crate::spec::{ChildSpec, MetaValue, Metadata};
-use crate::wire::version::SPEC_KEYS_SINCE;
 
 /// No correct node reaches this version.
 const VERSION_END: u64 = 1 << 48;
@@ -172,12 +171,11 @@ impl Start {
         self.changed_metadata().map_or(&self.spec, |changed| &changed.spec)
     }
 
-    /// The metadata after the node `by` has made `change`, in a hub that speaks `protocol`.
+    /// The metadata after the node `by` has made `change`.
     pub(crate) fn metadata_after(
         &self,
         change: &MetadataChange,
         by: &NodeId,
-        protocol: u16,
     ) -> Result<VersionedMetadata, MetadataError> {
         let write =
             |key: &SmolStr, version, by, value| (key.clone(), VersionedKey { key: key.clone(), version, by, value });
@@ -204,20 +202,14 @@ impl Start {
         let len = values().map(VersionedKey::size).sum::<usize>();
         let keys = values().count();
         let limit = available_bytes(&self.spec);
-        // An older member would remove the further keys.
-        let max_keys = if protocol < SPEC_KEYS_SINCE {
-            limits::METADATA_KEYS
-        } else {
-            available_keys(&self.spec)
-        };
-        if len > limit || keys > max_keys {
+        if len > limit || keys > available_keys(&self.spec) {
             return Err(MetadataError::TooLarge { id: self.spec.id.clone(), len, keys, limit });
         }
         Ok(VersionedMetadata::with_latest_removals(floor, entries.into_values().collect()))
     }
 }
 
-/// The digests of all changed metadata. They are apart from those of the starts, since older nodes lack the metadata.
+/// The digests of all changed metadata. A comparison combines them with those of the starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Digests {
     /// How many starts have changed metadata.
@@ -235,20 +227,18 @@ impl Registry {
         self.metadata_digests.changed_start_count > 0
     }
 
-    /// Like [`Registry::declared_digest`], optionally with the changes of metadata.
+    /// Like [`Registry::declared_digest`], but with the changes of metadata.
     #[doc(hidden)]
     #[must_use]
-    pub fn digest(&self, with_metadata: bool) -> u64 {
-        self.root_digest() ^ if with_metadata { self.metadata_digests.root } else { 0 }
+    pub fn digest(&self) -> u64 {
+        self.root_digest() ^ self.metadata_digests.root
     }
 
     /// The parts of [`Registry::digest`], by bucket.
-    pub(crate) fn digests(&self, with_metadata: bool) -> Vec<u64> {
+    pub(crate) fn digests(&self) -> Vec<u64> {
         let mut buckets = self.buckets().to_vec();
-        if with_metadata {
-            for (bucket, metadata) in buckets.iter_mut().zip(&self.metadata_digests.buckets) {
-                *bucket ^= metadata;
-            }
+        for (bucket, metadata) in buckets.iter_mut().zip(&self.metadata_digests.buckets) {
+            *bucket ^= metadata;
         }
 
         buckets

@@ -94,8 +94,7 @@ impl FinishingInstances {
 }
 
 fn send(step: &mut Step<'_>, topology: &Topology, to: &Member, instances: &[WireGone]) {
-    let body = HubMessage::Finishing { instances: instances.to_vec() };
-    if topology.can_call(to) && topology.protocol_with(&to.node) >= body.since() {
-        step.send(to, body);
+    if topology.can_call(to) {
+        step.send(to, HubMessage::Finishing { instances: instances.to_vec() });
     }
 }

@@ -2,7 +2,6 @@
 //! change. So a change that begins after that answer gets a higher version, on any member.
 
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::limits;
@@ -16,7 +15,6 @@ use crate::site::Site;
 use crate::step::Step;
 use crate::sync::outbox::Outbox;
 use crate::time::Time;
-use crate::wire::version::METADATA_SINCE;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct OpenChange {
@@ -65,29 +63,6 @@ fn refusal(site: &Site, key: &Key) -> Option<MetadataError> {
     (site.phase != Phase::Joining && site.quorum().is_locked()).then(|| MetadataError::Locked(site.config().id.clone()))
 }
 
-/// Fails unless all remembered nodes can keep changed metadata.
-fn check_protocols(site: &Site) -> Result<(), MetadataError> {
-    let incarnations = site.presence().incarnations();
-    let older = incarnations.names().filter(|node| {
-        let protocol = if **node == site.me.node {
-            Some(site.max_protocol)
-        } else {
-            incarnations.protocol_of(node)
-        };
-
-        // An earlier change vouches for the absent nodes that this node has never met.
-        let is_in_doubt = incarnations.may_be_below(node, METADATA_SINCE) && !site.registry.has_changed_metadata();
-        protocol.map_or(is_in_doubt, |protocol| protocol < METADATA_SINCE)
-    });
-
-    let older = Vec::from_iter(older.cloned());
-    if older.is_empty() {
-        Ok(())
-    } else {
-        Err(MetadataError::OlderRelease(older))
-    }
-}
-
 impl OpenChange {
     /// The start to change, and its metadata with this change.
     fn decide(&self, site: &Site) -> Result<(Dot, VersionedMetadata), MetadataError> {
@@ -95,9 +70,12 @@ impl OpenChange {
         let not_found = || MetadataError::NotFound(self.key.id.clone());
         match &self.stage {
             Stage::Requested(change) | Stage::Probed { change, .. } => {
-                refusal(site, &self.key).map_or_else(|| check_protocols(site), Err)?;
+                if let Some(error) = refusal(site, &self.key) {
+                    return Err(error);
+                }
+
                 let start = start.ok_or_else(not_found)?;
-                Ok((start.dot, start.metadata_after(change, &site.me.node, site.protocol())?))
+                Ok((start.dot, start.metadata_after(change, &site.me.node)?))
             }
             Stage::Applied { dot, .. } => {
                 let metadata = site.registry.start(&self.key, *dot).and_then(|start| start.metadata());
@@ -170,7 +148,7 @@ impl MetadataChanges {
 
         let (dot, metadata) = decided.map_err(|error| self.answer(step, number, |_| Err(error))).ok()?;
 
-        // Unchanged metadata stays in the form that older releases can read.
+        // A request that has changed nothing needs no broadcast, and leaves the metadata in its spec.
         if metadata.floor == 0 && metadata.entries.iter().all(|entry| entry.version == 0) {
             self.answer(step, number, |_| Ok(()));
             return None;

@@ -11,14 +11,12 @@ use crate::peers::{Peers, Topology};
 use crate::protocol::{Hello, Phase};
 use crate::quorum::Quorum;
 use crate::steering::Hindrance;
-use crate::wire::version::ORDERS_SINCE;
 
 impl Settings {
     /// Updates whether a peer has yet to see this node's settings.
     pub(crate) fn update_peer_behind(&self, peer: &mut Peer) {
         if let Some(terms) = &mut peer.settings {
-            terms.is_behind =
-                terms.effective != self.agreed.shared || !terms.is_fixed && terms.acked_version < self.version;
+            terms.is_behind = terms.effective != self.agreed.shared || terms.acked_version < self.version;
         }
     }
 
@@ -27,32 +25,23 @@ impl Settings {
     pub(crate) fn negotiate(
         &self,
         current: &HubConfig,
-        topology: &Topology,
         hello: &Hello,
         mut theirs: Agreement,
         terms: &PeerSettings,
         obeys: bool,
     ) -> (Option<SettingsSwitch>, Option<Vec<Difference>>) {
-        // A peer that cannot change its settings (protocol version 2) sends no rank. Give it a rank that wins only if
-        // the peer has finished joining, while this node is joining and knows no other member's settings.
-        if terms.is_fixed {
-            let is_new = topology.phase == Phase::Joining && self.agreed.peak_members == 0;
-            theirs.peak_members = u32::from(is_new && hello.phase != Phase::Joining);
-        }
-        let may_yield = !topology.has_fixed_settings() && (theirs.peak_members > 0 || !terms.is_fixed);
-        let yields = may_yield && theirs.outranks(&self.agreed);
+        let yields = theirs.outranks(&self.agreed);
         let adopted = yields.then(|| theirs.shared.applied_to(&self.configured, current)).flatten();
         let agreed = &self.agreed.shared;
-        let they_yield = !yields && !topology.has_fixed_settings() && terms.can_adopt(agreed);
+        let they_yield = !yields && terms.can_adopt(agreed);
         let agree = theirs.shared == *agreed || adopted.is_some() || they_yield;
         let differences = (!agree).then(|| self.differences(terms));
 
-        // This node keeps the operators' orders that it knows in two cases: the peer has the same generation of
-        // settings, but may know different orders; or the peer runs an older release, which drops all orders.
+        // A peer with the same generation of settings may know other orders, so this node keeps those that it knows.
         let is_same = theirs.generation == self.agreed.generation;
         if let Some(config) = adopted {
             let is_next = theirs.generation > self.agreed.generation;
-            if is_same || hello.terms.protocol.is_none_or(|version| version < ORDERS_SINCE) {
+            if is_same {
                 theirs.inherit_orders(&self.agreed);
             }
 
@@ -61,7 +50,7 @@ impl Settings {
                 && let Some(name) = theirs.ordered_setting.clone()
                 && let Some(configured) = self.configured.value_of(&name)
             {
-                theirs.add_order(&name, &configured);
+                theirs.begin_order(&name, &configured);
             }
 
             // Skip the pinning if the peer is a ready member outside the view: it was partitioned from this node. This
@@ -70,29 +59,10 @@ impl Settings {
             return (Some(SettingsSwitch { agreed: theirs, config, pins_fallbacks }), differences);
         }
         let mut merged = self.agreed.clone();
-        if is_same && !topology.has_fixed_settings() {
+        if is_same {
             merged.inherit_orders(&theirs);
         }
         ((merged != self.agreed).then(|| SettingsSwitch::new(merged, current)), differences)
-    }
-
-    pub(crate) fn note_peer_settings(
-        &mut self,
-        peers: &mut Peers,
-        quorum: &Quorum,
-        node: &NodeId,
-        terms: PeerSettings,
-    ) {
-        let lost = quorum.lost_members();
-        let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
-        self.fixed_settings_peers.retain(|name| name != node && is_known(name));
-        if terms.is_fixed {
-            self.fixed_settings_peers.insert(node.clone());
-        }
-
-        if let Some(peer) = peers.get_mut(node) {
-            peer.settings = Some(terms);
-        }
     }
 
     /// Until any member has been ready, proposes this node's wish if more nodes wish for those settings than for the
@@ -101,7 +71,7 @@ impl Settings {
         let Settings { agreed, wished_shared: wished, .. } = self;
         let wishes = || topology.peers.values().filter_map(|peer| Some(&peer.settings.as_ref()?.wished));
         let is_contested = *wished != agreed.shared || wishes().any(|wish| wish != wished);
-        if (agreed.generation, agreed.peak_members) != (0, 0) || !is_contested || topology.has_fixed_settings() {
+        if (agreed.generation, agreed.peak_members) != (0, 0) || !is_contested {
             return None;
         }
 
@@ -175,12 +145,9 @@ impl Settings {
             return Some(Hindrance::OtherWishes(others));
         }
 
-        // A node that is cut off must not impose its settings on the majority. Nor may members make a change while a
-        // node that cannot change its settings is lost, since that node could not follow.
+        // A node that is cut off must not impose its settings on the majority.
         let lost: Vec<NodeId> = quorum.lost_members().into_iter().map(|member| member.node).collect();
-        if lost.len() >= topology.view.members().len()
-            || lost.iter().any(|node| self.fixed_settings_peers.contains(node))
-        {
+        if lost.len() >= topology.view.members().len() {
             return Some(Hindrance::MembersLost(lost));
         }
 
@@ -205,11 +172,7 @@ impl Settings {
         quorum: &Quorum,
         config: &HubConfig,
     ) -> Option<Hindrance> {
-        let mut fixed = peers_with(&topology.peers, |terms| terms.is_fixed);
-        fixed.extend(topology.has_fixed_settings().then(|| topology.me.node.clone()));
-        if !fixed.is_empty() {
-            Some(Hindrance::OlderRelease(fixed))
-        } else if quorum.is_locked() {
+        if quorum.is_locked() {
             Some(Hindrance::Locked)
         } else if SharedValues::of(config).has_same_quorum_rule(&self.agreed.shared) {
             None

@@ -9,11 +9,9 @@ use smol_str::SmolStr;
 use super::agree::peers_with;
 use super::{Settings, SettingsSwitch};
 use crate::config::{ConfigError, HubConfig, SharedValues};
-use crate::id::NodeId;
 use crate::peers::{Peers, Topology};
 use crate::quorum::Quorum;
-use crate::steering::{Hindrance, SteerError};
-use crate::wire::version::ORDERS_SINCE;
+use crate::steering::SteerError;
 
 /// The shortest lease that an operator may set. A lease that expires within one round trip locks the hub, and a locked
 /// hub rejects further changes of settings.
@@ -50,7 +48,7 @@ impl Settings {
             let mut next = self.next_generation(quorum, &config);
             next.ordered_setting = Some(name.into());
             for configured in &self.configured_values(&topology.peers, name) {
-                next.add_order(name, configured);
+                next.begin_order(name, configured);
             }
             return Ok(self.write_generation(next, config));
         }
@@ -80,23 +78,11 @@ impl Settings {
         if next.with_orders_applied(&self.configured).is_none() {
             return refuse("its configured value conflicts with another ordered setting: withdraw that order first");
         }
-        if let Some(hindrance) = self.withdrawal_hindrance(current, topology, quorum) {
+        if let Some(hindrance) = self.switch_hindrance(topology, quorum, current) {
             return Err(SteerError::Hindered(hindrance));
         }
 
         Ok(self.write_generation(next, current.clone()))
-    }
-
-    /// The reason why orders cannot be withdrawn now, if any. A member whose protocol version does not forward orders
-    /// cannot forward their withdrawal either.
-    fn withdrawal_hindrance(&self, current: &HubConfig, topology: &Topology, quorum: &Quorum) -> Option<Hindrance> {
-        let older = topology.protocols().into_iter().filter(|(_, version)| *version < ORDERS_SINCE);
-        let older: Vec<NodeId> = older.map(|(node, _)| node).collect();
-        if older.is_empty() {
-            self.switch_hindrance(topology, quorum, current)
-        } else {
-            Some(Hindrance::OlderRelease(older))
-        }
     }
 
     /// Writes a new generation of the settings with unchanged values, in two cases. One is an operator's order that is
@@ -120,7 +106,7 @@ impl Settings {
                     .configured_values(&topology.peers, name)
                     .iter()
                     .all(|value| Some(value) == agreed.shared.get(name))
-                && self.withdrawal_hindrance(current, topology, quorum).is_none()
+                && self.switch_hindrance(topology, quorum, current).is_none()
         };
 
         let needless: Vec<SmolStr> = agreed.orders.names().filter(is_needless).cloned().collect();

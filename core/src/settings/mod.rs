@@ -22,7 +22,6 @@ pub(crate) mod peer_settings;
 mod report;
 mod switch;
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
@@ -30,8 +29,8 @@ use smol_str::SmolStr;
 use self::orders::OperatorOrders;
 pub(crate) use self::orders::SavedSettings;
 pub(crate) use self::switch::{SettingsSwitch, SwitchScope};
+use crate::config::stored::{shorten, shorten_all};
 use crate::config::{HubConfig, SharedValues};
-use crate::id::NodeId;
 
 /// A setting that differs: its name, this node's value, and the other side's value.
 pub type Difference = (SmolStr, SmolStr, SmolStr);
@@ -99,8 +98,6 @@ pub(crate) struct Settings {
     effective_fields: Vec<(SmolStr, SmolStr)>,
     /// The digest of those fields.
     effective_digest: u64,
-    /// The peers, present or lost, that cannot change their settings.
-    fixed_settings_peers: BTreeSet<NodeId>,
 }
 
 impl Settings {
@@ -109,7 +106,9 @@ impl Settings {
     ///
     /// The node resumes the generation on its disk only if its configuration still gives the saved values. A changed
     /// configuration begins at generation 0, since no member has agreed to it.
-    pub(crate) fn new(configured: HubConfig, restored: Option<SavedSettings>) -> Self {
+    pub(crate) fn new(mut configured: HubConfig, restored: Option<SavedSettings>) -> Self {
+        configured.migration = configured.migration_in_effect();
+
         let saved = restored.as_ref().map(SavedSettings::to_agreement);
         let wish = saved.as_ref().and_then(|saved| {
             saved
@@ -132,14 +131,13 @@ impl Settings {
         Self {
             wished_shared: agreed.shared.clone(),
             overridden,
-            effective_fields: wish.fields(),
+            effective_fields: shorten_all(wish.fields()),
             effective_digest: wish.digest(),
             configured,
             wish,
             restored,
             agreed,
             version: 0,
-            fixed_settings_peers: BTreeSet::new(),
         }
     }
 
@@ -195,7 +193,7 @@ fn overridden(configured: &HubConfig, wished: &SharedValues) -> Vec<(SmolStr, Sm
     wished
         .changes_since(configured)
         .into_iter()
-        .map(|(name, configured, _)| (name, configured))
+        .map(|(name, configured, _)| (name, shorten(configured)))
         .collect()
 }
 

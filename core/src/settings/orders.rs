@@ -5,6 +5,10 @@
 //! value. A node that is configured with a replaced value wishes for the effective value instead, also after a restart.
 //! A node with any other configured value wishes for that value as usual. An order ends when its setting changes, when
 //! an operator withdraws it, or when all members are configured with its value.
+//!
+//! A release that had other defaults saved `cold` for a node without any flag, and the same node is configured with
+//! `cold:handover` here. Its order must still hold. So a replaced value also stands for what a user gets by writing it,
+//! unless the order has it spelled out too, which says that the node had turned the option off on purpose.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -13,7 +17,8 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::Agreement;
-use crate::config::{HubConfig, SharedValues};
+use crate::config::stored::read_as_written;
+use crate::config::{HubConfig, SharedValues, spell_out_stored};
 use crate::small_map::SmallMap;
 
 /// The maximum number of configured values that one operator's order replaces. It limits the memory that hostile input
@@ -59,6 +64,14 @@ impl Agreement {
         }
     }
 
+    /// Like [`Agreement::add_order`], for an order that begins here, so that it replaces only this exact value.
+    pub(super) fn begin_order(&mut self, name: &str, configured: &SmolStr) {
+        if self.shared.get(name) != Some(configured) {
+            self.add_order(name, configured);
+            self.add_order(name, &spell_out_stored(configured));
+        }
+    }
+
     /// Adds the orders of `other` for the settings that have the same value in both agreements.
     pub(super) fn inherit_orders(&mut self, other: &Self) {
         for (name, configured) in other.orders.to_list() {
@@ -73,10 +86,18 @@ impl Agreement {
     pub(super) fn with_orders_applied(&self, configured: &HubConfig) -> Option<HubConfig> {
         let replaces = |(name, _): &&(SmolStr, SmolStr)| {
             let replaced = self.orders.0.get(name);
-            replaced.is_some_and(|replaced| configured.value_of(name).is_some_and(|value| replaced.contains(&value)))
+            replaced.is_some_and(|replaced| configured.value_of(name).is_some_and(|value| covers(replaced, &value)))
         };
         configured.with_values(self.shared.fields().iter().filter(replaces))
     }
+}
+
+/// Whether an order that has replaced these values overrides the value `configured`.
+fn covers(replaced: &BTreeSet<SmolStr>, configured: &SmolStr) -> bool {
+    let is_from_same_flags = |value: &SmolStr| {
+        !replaced.contains(&spell_out_stored(value)) && read_as_written(value).as_ref() == Some(configured)
+    };
+    replaced.contains(configured) || replaced.iter().any(is_from_same_flags)
 }
 
 /// The effective settings on a node's disk.
@@ -103,5 +124,38 @@ impl SavedSettings {
             agreed.add_order(name, configured);
         }
         agreed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::id::HubId;
+
+    fn config(name: &str, value: &str) -> HubConfig {
+        let mut config = HubConfig::new(HubId::new("h").unwrap());
+        config.set(name, value).unwrap();
+        config
+    }
+
+    #[test]
+    fn an_order_from_a_release_with_other_defaults_holds_for_the_same_flags() {
+        for (name, flag, value) in [("migration", "cold", "hot"), ("partition", "static:2", "majority:3")] {
+            let ordered = config(name, value);
+            let mut agreed = Agreement::new(1, SharedValues::of(&ordered));
+            agreed.add_order(name, &flag.into());
+            assert_eq!(agreed.with_orders_applied(&config(name, flag)), Some(ordered));
+        }
+    }
+
+    #[test]
+    fn an_order_does_not_hold_for_a_node_that_has_turned_handover_on_since() {
+        let ordered = config("migration", "hot");
+        let mut agreed = Agreement::new(1, SharedValues::of(&ordered));
+        agreed.begin_order("migration", &"cold".into());
+
+        let changed = config("migration", "cold");
+        assert_eq!(agreed.with_orders_applied(&config("migration", "cold:handover=false")), Some(ordered));
+        assert_eq!(agreed.with_orders_applied(&changed), Some(changed));
     }
 }

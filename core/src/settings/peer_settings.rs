@@ -6,7 +6,6 @@ use smol_str::SmolStr;
 
 use super::{Agreement, Settings};
 use crate::config::{HubConfig, SharedValues};
-use crate::peers::Topology;
 use crate::protocol::{Hello, WireTerms};
 
 /// A peer's settings, as this node knows them.
@@ -16,8 +15,6 @@ pub(crate) struct PeerSettings {
     pub(super) wished: SharedValues,
     /// The peer's configured values that operators' orders override.
     pub(super) overridden: Vec<(SmolStr, SmolStr)>,
-    /// The peer runs an older release that cannot adopt other nodes' settings.
-    pub(super) is_fixed: bool,
     /// The peer's [`Settings::version`]. `acked_version`, below, is the last version of this node's settings that the
     /// peer has seen.
     pub(super) version: u64,
@@ -27,22 +24,17 @@ pub(crate) struct PeerSettings {
 
 impl Settings {
     /// The configuration digest and the settings to put in a hello to a peer.
-    pub(crate) fn for_hello(&self, topology: &Topology, peer: Option<&PeerSettings>) -> (u64, WireTerms) {
-        let all = self.effective_fields.clone();
-        let digest = self.effective_digest;
+    pub(crate) fn for_hello(&self, peer: Option<&PeerSettings>) -> (u64, WireTerms) {
         let Agreement { generation, peak_members: reach, votes, ordered_setting: ordered, shared, orders } =
             &self.agreed;
-        let fixed = WireTerms { all, shared: shared.fields().to_vec(), ..WireTerms::default() };
-        if topology.has_fixed_settings() {
-            return (digest, fixed);
-        }
-
         let wished = if self.wished_shared == *shared {
             &[]
         } else {
             self.wished_shared.fields()
         };
         let terms = WireTerms {
+            all: self.effective_fields.clone(),
+            shared: shared.fields().to_vec(),
             wished: wished.to_vec(),
             generation: Some(*generation),
             reach: *reach,
@@ -52,22 +44,20 @@ impl Settings {
             ordered: ordered.clone(),
             orders: orders.to_list(),
             overridden: self.overridden.clone(),
-            ..fixed
+            ..WireTerms::default()
         };
 
-        (digest, terms)
+        (self.effective_digest, terms)
     }
 
     /// Reads a hello. Returns the agreement that its sender follows, and the sender's settings as `PeerSettings`.
     pub(crate) fn read_hello(&self, hello: &Hello, config: &HubConfig) -> (Agreement, PeerSettings) {
         let shared = |fields: &[(SmolStr, SmolStr)]| SharedValues::from_fields(fields.iter().cloned());
         let terms = &hello.terms;
-        let effective = match shared(&terms.shared) {
-            _ if hello.config == self.effective_digest || sabotaged!(config, LetIn) => self.agreed.shared.clone(),
-            Some(shared) => shared,
-            // The hello lists no shared settings, so its sender requires all fields to be equal. The digests differ, so
-            // compare by the full list of fields.
-            None => shared(&terms.all).unwrap_or_default(),
+        let effective = if hello.config == self.effective_digest || sabotaged!(config, LetIn) {
+            self.agreed.shared.clone()
+        } else {
+            shared(&terms.shared).unwrap_or_default()
         };
 
         let mut agreed = Agreement {
@@ -83,14 +73,12 @@ impl Settings {
 
         let wished = shared(&terms.wished).unwrap_or_else(|| effective.clone());
         let overridden = terms.overridden.iter().take(wished.fields().len()).cloned().collect();
-        let is_fixed = terms.generation.is_none();
         (
             agreed,
             PeerSettings {
                 effective,
                 wished,
                 overridden,
-                is_fixed,
                 version: terms.version,
                 acked_version: terms.seen,
                 is_behind: false,
@@ -105,13 +93,12 @@ impl PeerSettings {
         super::configured_value(&self.overridden, &self.wished, name)
     }
 
-    /// Whether the peer can adopt `shared`: it can change its settings, and has the code of every custom strategy in
-    /// `shared`.
+    /// Whether the peer can adopt `shared`: it has the code of every custom strategy in `shared`.
     pub(super) fn can_adopt(&self, shared: &SharedValues) -> bool {
         let has = |(name, value): &(SmolStr, SmolStr)| {
             [self.effective.get(name), self.wished.get(name), self.configured(name)].contains(&Some(value))
         };
-        !self.is_fixed && shared.custom_fields().all(has)
+        shared.custom_fields().all(has)
     }
 
     /// Whether the peer has yet to acknowledge this node's settings, so that hellos are repeated.

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeMap;
 
+use crate::config::stored::spell_out_all;
 use crate::config::{HubConfig, SharedValues};
 use crate::peers::Topology;
 use crate::quorum::Quorum;
@@ -29,9 +30,9 @@ impl Settings {
             .filter(|(_, list)| !list.is_empty());
         SharedSettings {
             ordered: self.agreed.orders.names().cloned().collect(),
-            overridden: overridden.map(|(node, list)| (node.clone(), list.clone())).collect(),
+            overridden: overridden.map(|(node, list)| (node.clone(), spell_out_all(list))).collect(),
             is_saved,
-            effective: effective.fields().to_vec(),
+            effective: spell_out_all(effective.fields()),
             hindrance: waiting
                 .contains_key(&topology.me.node)
                 .then(|| self.wish_hindrance(current, topology, quorum))

@@ -1,5 +1,6 @@
 //! A change of the effective settings.
 
+use crate::config::stored::shorten_all;
 use crate::config::{HubConfig, SharedValues};
 use crate::settings::{Agreement, Settings};
 
@@ -46,7 +47,7 @@ impl Settings {
             return Some(SwitchScope::HelloOnly);
         }
 
-        self.effective_fields = config.fields();
+        self.effective_fields = shorten_all(config.fields());
         self.effective_digest = config.digest();
         Some(if shared.has_same_quorum_rule(&before.shared) {
             SwitchScope::Values

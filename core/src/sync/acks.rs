@@ -1,6 +1,6 @@
 //! When batches are acknowledged: at once if their sender waits for that, otherwise with the receiver's next broadcast.
 //!
-//! The sender decides, since only it knows what waits. So the batches of an older node are all acknowledged at once.
+//! The sender decides, since only it knows what waits.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -8,13 +8,11 @@ use core::time::Duration;
 use crate::id::NodeId;
 use crate::ordered::OrderedSet;
 use crate::peers::Peers;
-use crate::peers::peer::Peer;
 use crate::protocol::{Batch, Phase, Prompt, WireAck};
 use crate::step::Step;
 use crate::sync::StreamedState;
 use crate::sync::stream::RETRANSMIT_TIMEOUT;
 use crate::time::Time;
-use crate::wire::version::DEFERRED_ACKS_SINCE;
 
 /// How long an acknowledgement waits for a broadcast to carry it, before it is sent in a message of its own.
 const ACK_DELAY: Duration = Duration::from_millis(50);
@@ -94,9 +92,8 @@ impl OwedAcks {
         all: &mut [(Batch, usize)],
         awaited: bool,
     ) {
-        let is_new = |peer: &Peer| peer.protocol().min(own.max_protocol) >= DEFERRED_ACKS_SINCE;
         // Under gossip the sender soon sends a batch directly to each member that has not acknowledged it.
-        if !own.config.synchronization.passes_on() && peers.accepted().all(is_new) {
+        if !own.config.synchronization.passes_on() {
             if let [(batch, bytes)] = all {
                 batch.prompt = prompt_members(now, own, peers, (batch, *bytes), awaited);
             }

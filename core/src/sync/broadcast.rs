@@ -39,7 +39,6 @@ pub(crate) struct StreamOrigin<'a> {
     pub(crate) config: &'a HubConfig,
     pub(crate) me: &'a Member,
     pub(crate) phase: Phase,
-    pub(crate) max_protocol: u16,
     pub(crate) view: &'a View,
     pub(crate) quorum: &'a Quorum,
     pub(crate) labels: &'a Labels,

@@ -16,7 +16,6 @@ use crate::sync::context::{cover_starts_at, names_of, wire_context};
 use crate::sync::outbox::{OriginTable, Outbox, resolve};
 use crate::sync::recipients::choose;
 use crate::time::Time;
-use crate::wire::version::METADATA_SINCE;
 
 /// The size in bytes at which a listing of declared children is cut off. The last entry may exceed it by
 /// [`limits::SPEC`].
@@ -48,14 +47,6 @@ pub(crate) struct AppliedListing {
     pub(crate) still_unseen: usize,
 }
 
-/// Whether the digests that this node and `peer` compare include changed metadata.
-pub(crate) fn compares_metadata(membership: &Membership, peer: &NodeId) -> bool {
-    membership
-        .peers
-        .get(peer)
-        .is_some_and(|peer| peer.protocol().min(membership.max_protocol) >= METADATA_SINCE)
-}
-
 pub(crate) fn answer_pull(
     step: &mut Step<'_>,
     presence: &Presence,
@@ -63,7 +54,6 @@ pub(crate) fn answer_pull(
     from: &Member,
     round: u32,
     (root, incarnations_digest): (u64, u64),
-    with_metadata: bool,
 ) {
     let names = presence.incarnations().list_for_round(round);
     let listed = names.iter().map(|incarnation| &incarnation.member.node);
@@ -73,17 +63,17 @@ pub(crate) fn answer_pull(
         context.names = names;
     }
 
-    let body = if root == registry.digest(with_metadata) {
+    let body = if root == registry.digest() {
         HubMessage::Same { round, context }
     } else {
-        HubMessage::Digests { round, context, buckets: registry.digests(with_metadata) }
+        HubMessage::Digests { round, context, buckets: registry.digests() }
     };
     step.send(from, body);
 }
 
 /// The hash ranges in which the declared children differ from those with the digests `theirs`.
-pub(crate) fn differing_ranges(registry: &Registry, theirs: &[u64], with_metadata: bool) -> Vec<(u64, u64)> {
-    let ours = registry.digests(with_metadata);
+pub(crate) fn differing_ranges(registry: &Registry, theirs: &[u64]) -> Vec<(u64, u64)> {
+    let ours = registry.digests();
     let differing = (0..BUCKETS).filter(|&at| ours[at] != theirs[at]).map(Registry::bucket_range);
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for (first, last) in differing {
@@ -232,7 +222,7 @@ impl Synchronizer {
         let body = match (comparison.number, span) {
             _ if comparison.is_parked() => return,
             (round, None) => {
-                let root = registry.digest(compares_metadata(membership, peer));
+                let root = registry.digest();
                 HubMessage::Pull { round, root, lives: membership.presence().incarnations().digest() }
             }
             (round, Some((from, to))) => {

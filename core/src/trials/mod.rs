@@ -19,7 +19,6 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use crate::NotReady;
-use crate::config::HubOptions;
 use crate::id::{ChildId, Kind};
 use crate::migration::Migrations;
 use crate::placement::Placement;
@@ -42,8 +41,6 @@ const MAX_FAILURES: usize = 256;
 /// The trials of one hub on this node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Trials {
-    /// Whether the driver has asked for trials.
-    is_on: bool,
     /// The kinds whose stores decide where they can run.
     stored_kinds: BTreeSet<Kind>,
     /// The children without handover that have ended on another node in order to move, and do not serve yet.
@@ -75,24 +72,13 @@ pub struct RefusedState<'a> {
     pub id: &'a ChildId,
     /// The error.
     pub reason: &'a SmolStr,
-    /// Always true, because no rule asks where a state has come from.
-    pub is_from_older_node: bool,
     /// The readiness of a new node with this failure.
     pub verdict: NotReady,
 }
 
 impl Trials {
-    pub(crate) fn new(options: &HubOptions) -> Self {
-        if !(options.confirms_serving || options.reports_trials) {
-            return Self::default();
-        }
-
-        Self {
-            is_on: true,
-            stored_kinds: options.accounting.stored_kinds.clone(),
-            probation: Probation::new(),
-            ..Self::default()
-        }
+    pub(crate) fn new(stored_kinds: BTreeSet<Kind>) -> Self {
+        Self { stored_kinds, ..Self::default() }
     }
 
     /// Why this node is not ready, although it has joined the hub.
@@ -135,7 +121,7 @@ impl Trials {
     /// Notes the end of another member's copy. Without handover, nothing else shows that the next start is a move.
     pub(crate) fn copy_ended(&mut self, site: &Site, key: &Key, row: &Row) {
         let has_served = matches!(row.state, RowState::Running | RowState::Stopping);
-        if !self.is_on || !has_served || site.move_settings(key).hands_over || !is_misplaced(site, key, row) {
+        if !has_served || site.move_settings(key).hands_over || !is_misplaced(site, key, row) {
             return;
         }
 
@@ -155,10 +141,6 @@ impl Trials {
 
     /// Begins a trial, if the new instance takes the place of another.
     pub(crate) fn instance_starts(&mut self, now: Time, key: &Key, kind: &Kind, sequence: u64, act: &Act) {
-        if !self.is_on {
-            return;
-        }
-
         // The order to start can overtake the predecessor's end. That start is no trial, but the next one is.
         let is_successor = *act != Act::Run || self.in_transit.contains(key);
         if is_successor && !self.stored_kinds.contains(kind) {
@@ -170,8 +152,8 @@ impl Trials {
         &mut self.successors
     }
 
-    pub(crate) fn origin_of(&self, sequence: u64) -> Option<Origin> {
-        self.successors.get(sequence).map(|successor| successor.origin)
+    pub(crate) fn is_on_trial(&self, sequence: u64) -> bool {
+        self.successors.contains(sequence)
     }
 
     /// Handles a `start` or `begin_serving` that has succeeded.
@@ -184,10 +166,6 @@ impl Trials {
 
     /// Handles a local instance that serves, and passes its trial if it has one.
     pub(crate) fn instance_serves(&mut self, now: Time, key: &Key, sequence: u64) {
-        if self.successors.get(sequence).is_some_and(|successor| successor.awaits_report) {
-            return;
-        }
-
         let successor = self.successors.remove(sequence);
         let has_passed_trial = successor.is_some();
         let moved = successor.filter(|it| it.origin == Origin::OtherNode);

@@ -45,12 +45,17 @@ pub(super) struct Probation {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 enum Stage {
     /// The node is not ready in other respects yet.
+    #[default]
     Ahead,
     /// The node waits for its first moves, of which it follows a sample.
-    Trying { until: Option<Time>, awaited: BTreeMap<Kind, BTreeSet<Key>> },
+    Trying {
+        until: Option<Time>,
+        awaited: BTreeMap<Kind, BTreeSet<Key>>,
+    },
     /// Only trouble makes the node unready, so that ordinary moves do not make its probes flicker.
-    Young { ready_since: Option<Time> },
-    #[default]
+    Young {
+        ready_since: Option<Time>,
+    },
     Over,
 }
 
@@ -64,10 +69,6 @@ pub(super) struct Evidence<'a> {
 }
 
 impl Probation {
-    pub(super) fn new() -> Self {
-        Self { stage: Stage::Ahead, ..Self::default() }
-    }
-
     pub(super) fn is_over(&self) -> bool {
         self.stage == Stage::Over
     }
@@ -105,13 +106,7 @@ impl Probation {
     pub(super) fn unreadable_examples(&self) -> impl Iterator<Item = RefusedState<'_>> {
         self.unreadable.iter().filter_map(|(kind, children)| {
             let (key, reason) = children.first_key_value()?;
-            Some(RefusedState {
-                kind,
-                id: &key.id,
-                reason,
-                is_from_older_node: true,
-                verdict: NotReady::CannotStart,
-            })
+            Some(RefusedState { kind, id: &key.id, reason, verdict: NotReady::CannotStart })
         })
     }
 
@@ -178,7 +173,8 @@ impl Probation {
         match self.stage {
             Stage::Ahead | Stage::Over => return,
             Stage::Young { ready_since: Some(since) } if since + PROBATION <= facts.now => {
-                return *self = Self::default();
+                *self = Self { stage: Stage::Over, ..Self::default() };
+                return;
             }
             Stage::Trying { .. } | Stage::Young { .. } => {}
         }

@@ -22,8 +22,6 @@ pub(super) struct Successor {
     pub(super) key: Key,
     pub(super) kind: Kind,
     pub(super) origin: Origin,
-    /// Whether the driver has announced its own verdict with [`Trial::Pending`](crate::driver::Trial).
-    pub(super) awaits_report: bool,
     pace: Pace,
 }
 
@@ -52,15 +50,14 @@ impl Successors {
             key: key.clone(),
             kind: kind.clone(),
             origin: Origin::OtherNode,
-            awaits_report: false,
             pace: Pace::Waiting,
         };
         self.all.insert(sequence, successor);
         self.callback_begins(now, sequence);
     }
 
-    pub(super) fn get(&self, sequence: u64) -> Option<&Successor> {
-        self.all.get(&sequence)
+    pub(super) fn contains(&self, sequence: u64) -> bool {
+        self.all.contains_key(&sequence)
     }
 
     pub(super) fn remove(&mut self, sequence: u64) -> Option<Successor> {
@@ -76,12 +73,6 @@ impl Successors {
     pub(crate) fn set_origin(&mut self, sequence: u64, origin: Origin) {
         if let Some(successor) = self.all.get_mut(&sequence) {
             successor.origin = origin;
-        }
-    }
-
-    pub(crate) fn set_awaits_report(&mut self, sequence: u64, awaits_report: bool) {
-        if let Some(successor) = self.all.get_mut(&sequence) {
-            successor.awaits_report = awaits_report;
         }
     }
 

@@ -138,13 +138,7 @@ impl Trouble {
     /// The failure to show to operators.
     pub(super) fn example<'a>(&'a self, kind: &'a Kind) -> Option<RefusedState<'a>> {
         let (key, failure) = self.failures.iter().max_by_key(|(_, failure)| failure.at)?;
-        Some(RefusedState {
-            kind,
-            id: &key.id,
-            reason: &failure.reason,
-            is_from_older_node: true,
-            verdict: failure.at.verdict(),
-        })
+        Some(RefusedState { kind, id: &key.id, reason: &failure.reason, verdict: failure.at.verdict() })
     }
 
     pub(super) fn refusal(&self, kind: &Kind) -> Option<Refusal> {
@@ -408,7 +402,7 @@ impl Trouble {
 
 fn serves_without_trial(site: &Site, successors: &Successors, key: &Key) -> bool {
     let row = site.registry.own_row(key);
-    row.is_some_and(|row| row.state == RowState::Running && successors.get(row.sequence).is_none())
+    row.is_some_and(|row| row.state == RowState::Running && !successors.contains(row.sequence))
 }
 
 fn is_any_member_leaving(site: &Site) -> bool {

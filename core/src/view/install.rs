@@ -25,7 +25,7 @@ pub(crate) fn eligible_members(topology: &Topology, quorum: &Quorum) -> Members 
     let mut new = 0;
     for peer @ Peer { member, .. } in topology.peers.values().filter(|peer| peer.takes_part()) {
         let Some(phase) = peer.phase() else { continue };
-        if quorum.has_room_for(topology, &member.node, new) {
+        if quorum.has_room_for(&member.node, new) {
             new += usize::from(!quorum.names().contains(&member.node));
             let seat = ViewMember { boot: member.boot, phase, attributes: peer.attributes().clone() };
             members.insert(member.node.clone(), seat);
@@ -44,11 +44,6 @@ pub(crate) fn eligible_members(topology: &Topology, quorum: &Quorum) -> Members 
 impl View {
     pub(crate) fn matches(&self, members: &Members, pause: &Option<Pause>) -> bool {
         self.members == *members && self.pause == *pause
-    }
-
-    /// Records which protocols the nodes speak. The next view spreads its shards by them.
-    pub(crate) fn note_protocols(&mut self, max_protocol: u16, peers: &Peers) {
-        self.shards.note_protocols(&self.me, max_protocol, peers);
     }
 
     /// Installs the next view, under the epoch that the peers have marked for it or under a new one. If this node holds
@@ -139,7 +134,7 @@ impl View {
     }
 
     /// Asks the members to hold their marks of this view no longer. The request is this node's `mark` in one batch with
-    /// a probe, so an older member only acknowledges it.
+    /// a probe.
     pub(crate) fn request_marks(&mut self, outbox: &mut Outbox, mark: Mark, phase: Phase) {
         outbox.set_mark(mark);
         self.debouncer.note_request(outbox.probe(phase));

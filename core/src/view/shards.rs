@@ -8,15 +8,11 @@ use smol_str::SmolStr;
 use super::Members;
 use crate::hashing::{Ring, Spread, Subject};
 use crate::id::NodeId;
-use crate::peers::Peers;
 use crate::small_map::SmallMap;
-use crate::wire::version::SPREAD_SINCE;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shards {
-    /// The nodes whose protocol has no [`Spread`].
-    older_nodes: BTreeSet<NodeId>,
-    /// The spread of each kind, by its label. Empty while an older node is a member.
+    /// The spread of each kind, by its label.
     spreads: SmallMap<SmolStr, Spread>,
 }
 
@@ -28,25 +24,9 @@ fn kind_of(label: &str) -> Option<&str> {
 }
 
 impl Shards {
-    /// Records the nodes that speak an older protocol. An incarnation never changes its protocol, and is a member only
-    /// after its hello has named that protocol. So nodes with equal views find the same older members.
-    pub(super) fn note_protocols(&mut self, me: &NodeId, max_protocol: u16, peers: &Peers) {
-        let protocols = peers
-            .values()
-            .map(|peer| (&peer.member.node, peer.protocol()))
-            .chain([(me, max_protocol)]);
-        self.older_nodes = protocols
-            .filter(|(_, protocol)| *protocol < SPREAD_SINCE)
-            .map(|(node, _)| node.clone())
-            .collect();
-    }
-
     /// Spreads each kind over the members with its label. Cordoned members count, so that a cordon moves no shard.
     pub(super) fn spread(&mut self, ring: &Ring, members: &Members) {
         self.spreads.clear();
-        if self.older_nodes.iter().any(|node| members.contains_key(node)) {
-            return;
-        }
 
         let mut hosts: SmallMap<(&SmolStr, &str), BTreeSet<&NodeId>> = SmallMap::new();
         for (node, seat) in members {

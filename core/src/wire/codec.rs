@@ -14,7 +14,7 @@ use bincode::config::{self, Config};
 use bincode::enc::write::Writer;
 
 use super::frame::{PREFIX, prefix};
-use super::version::{self, ENCODING, VERSIONS};
+use super::version::{self, VERSIONS};
 use crate::config::limits;
 use crate::protocol::Message;
 
@@ -41,7 +41,7 @@ pub enum DecodeError {
     #[error("a message of {0} bytes is over the limit of {limit}", limit = limits::FRAME)]
     TooLarge(usize),
     /// The first byte names a protocol version that this build does not support.
-    #[error("the message has encoding {0}, this node reads {oldest} to {ENCODING}", oldest = version::first_byte(version::OLDEST))]
+    #[error("the message has encoding {0}, which is not that of protocol {spoken}", spoken = version::describe(&VERSIONS))]
     Version(u8),
     /// The input ends in the middle of the message.
     #[error("the message is cut short")]

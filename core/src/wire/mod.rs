@@ -11,17 +11,9 @@ pub mod record;
 pub(crate) mod tail;
 pub(crate) mod version;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "their old paths")]
-pub use crate::compat::{decode, encode, encode_frame, encode_in, message};
 pub use codec::{DecodeError, EncodeError};
 pub use frame::{FrameError, FrameReader, PREFIX, prefix, write_frame};
 pub use handshake::{
     Cookie, CookieError, HANDSHAKE_LIMIT, Handshake, HandshakeConfig, HandshakeError, Nonce, Peer, Step,
-};
-#[doc(hidden)]
-pub use version::{
-    DURABLE_FIELDS_SINCE, DURABLE_RECORDS_SINCE, DURABLE_ROWS_SINCE, HELD_RESTORES_SINCE, INTERVALS_SINCE,
-    OFFERS_SINCE, STAND_INS_SINCE, STORE_IDLE_SINCE,
 };
 pub use version::{ENCODING, PROTOCOL, VERSIONS, versions_up_to};

@@ -1,31 +1,28 @@
 //! Flight records: a node's arguments and inputs as bytes, enough to replay it exactly.
 //!
 //! A node's behaviour depends only on its configuration, its boot, its seed, and each `(now, Input)`. A record of these
-//! is not a network message: it is read by the version that wrote it, on a machine of the same word size, and it is
-//! never accepted from another node.
+//! is not a network message: it replays exactly only in the release that wrote it, on a machine of the same word size,
+//! and it is never accepted from another node.
+
+mod format_1_3;
 
 use alloc::vec::Vec;
+use core::ops::RangeInclusive;
 
 use bincode::config::{self, Config};
 use serde::{Deserialize, Serialize};
 
 use super::codec::{DecodeError, EncodeError};
-use crate::compat;
 use crate::config::NodeConfig;
 use crate::driver::Input;
 use crate::id::Boot;
 use crate::time::Time;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "their old path")]
-pub use crate::compat::{Entry, Fingerprint};
+/// The version in which this build encodes steps: the second number of a record's format, as in 1.4.
+pub const VERSION: u16 = 4;
 
-/// The version of the flight record format. A record states its version, and a reader rejects any other.
-///
-/// Inputs are encoded as in the frozen (deprecated) driver interface, so that earlier releases can read a record too.
-/// An input that this interface lacks is wrapped in an envelope, which those releases read as a cast (a message without
-/// a reply).
-pub const VERSION: u16 = 3;
+/// The versions that this build reads. A record states its version, and a reader rejects any other.
+pub const VERSIONS: RangeInclusive<u16> = 3..=VERSION;
 
 /// The start of a flight record: the arguments of [`crate::Node::new`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,7 +103,7 @@ impl RecordedStep {
     /// # Errors
     /// When a field cannot be encoded. `out` is then unchanged.
     pub fn open(now: Time, input: &Input, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        compat::encode_step(now, input, out)
+        encode(&(now, input), out)
     }
 
     /// Completes the step that was opened last.
@@ -119,7 +116,7 @@ impl RecordedStep {
     /// a limit of the decoder.
     #[must_use]
     pub fn reads_back(opened: &[u8]) -> bool {
-        compat::decode_step(opened).is_ok_and(|(_, input, used)| used == opened.len() && !compat::is_envelope(&input))
+        decode::<(Time, Input)>(opened).is_ok_and(|(_, used)| used == opened.len())
     }
 
     /// Decodes a step from the start of `bytes`. Also returns its length in bytes.
@@ -127,7 +124,22 @@ impl RecordedStep {
     /// # Errors
     /// When `bytes` do not start with a valid step.
     pub fn decode(bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
-        let (now, input, used) = compat::decode_step(bytes)?;
+        Self::decode_in(VERSION, bytes)
+    }
+
+    /// Like [`RecordedStep::decode`], for a step of a record that states `version`.
+    ///
+    /// # Errors
+    /// When `bytes` do not start with a valid step, or `version` is not among [`VERSIONS`].
+    pub fn decode_in(version: u16, bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
+        let ((now, input), used) = match version {
+            3 => format_1_3::decode(bytes)?,
+            VERSION => decode(bytes)?,
+            _ => {
+                return Err(DecodeError::Malformed(alloc::format!("this release reads no steps of version {version}")));
+            }
+        };
+
         let effects = bytes[used..].first_chunk().ok_or(DecodeError::Truncated)?;
         Ok((Self { now, input, effects: u64::from_le_bytes(*effects) }, used + effects.len()))
     }

@@ -38,6 +38,7 @@ fn random_runs_under_a_majority_run_children_and_move_states() {
     let locks = percent(|run| run.lost_quorums);
     println!("{children} % run a child, {states} % move a state, {calls} % answer a call, {locks} % lose a quorum");
     assert!(children >= 50 && states >= 10 && calls > 0 && locks > 0);
+    assert!(percent(|run| run.failed_begins) > 0);
 }
 
 #[test]

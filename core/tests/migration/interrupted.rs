@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use fuzz_bodies::migration_fsm::{self, Next, Pair, STRATEGIES};
+use process_hub_core::Awaited;
+use process_hub_core::driver::testing::{Due, hub};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -68,4 +70,54 @@ fn moves_survive_interruption_at_each_step() {
         }
     }
     assert!(broken_off.iter().all(|steps| *steps >= 60), "a move has more steps than that: {broken_off:?}");
+}
+
+/// Runs a move until its successor is asked to begin serving. Returns the successor's node.
+fn run_until_asked_to_begin(pair: &mut Pair) -> usize {
+    for step in 0..500 {
+        let asked = (0..2).find(|at| matches!(pair.host(*at).due.front(), Some(Due::Begin(..))));
+        match asked {
+            Some(at) => return at,
+            None if pair.is_busy() => pair.next(Next::Step(step % 2)),
+            None => pair.next(Next::Late(step % 2, Duration::from_millis(2))),
+        }
+    }
+    panic!("no successor is asked to begin serving");
+}
+
+/// The fuzz target must reach the trials, which only a failed move sets to work.
+#[test]
+fn a_failure_to_begin_serving_is_recorded() {
+    // The strategies with a standby: cold and hot swap with handover.
+    for strategy in [1, 3] {
+        let mut pair = Pair::new(strategy);
+        let at = run_until_asked_to_begin(&mut pair);
+        let refused = |pair: &Pair| pair.host(at).node.hub(&hub()).unwrap().refused_states().count();
+
+        pair.next(Next::Fail(at));
+        assert_eq!(refused(&pair), 1, "strategy {strategy}");
+
+        pair.rest();
+        assert_eq!(refused(&pair), 0, "strategy {strategy}");
+    }
+}
+
+#[test]
+fn an_unanswered_order_to_begin_serving_is_overdue() {
+    let mut pair = Pair::new(1);
+    let at = run_until_asked_to_begin(&mut pair);
+    let overdue = |pair: &Pair| {
+        let mut all = pair.host(at).node.overdue().into_iter();
+        all.find(|overdue| overdue.effect == Awaited::BeginServing)
+    };
+
+    pair.next(Next::Late(at, Duration::from_secs(29)));
+    assert_eq!(overdue(&pair), None);
+
+    pair.next(Next::Late(at, Duration::from_secs(3)));
+    let words = overdue(&pair).unwrap().to_string();
+    assert!(words.contains("still awaits `ChildEvent::ServingBegun`"), "{words}");
+
+    pair.rest();
+    assert_eq!(overdue(&pair), None);
 }

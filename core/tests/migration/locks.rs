@@ -343,23 +343,20 @@ fn snapshot_and_stop_share_the_stop_timeout() {
 
 #[test]
 fn unprovable_states_are_reported() {
-    for (partition, max_protocol) in [("dynamic:60", 4), ("majority:5", 3)] {
-        let mut world = World::with(&[], config(&[("partition", partition), ("migration", MIGRATIONS[0])]));
-        world.max_protocol = max_protocol;
-        world.states = Some(BTreeMap::new());
+    let mut world = World::with(&[], config(&[("partition", "dynamic:60"), ("migration", MIGRATIONS[0])]));
+    world.states = Some(BTreeMap::new());
 
-        for name in &ALL {
-            world.join(name, 1, *name == "n1");
-        }
-        world.run_for(15_000);
-        world.start_ok("n1", CHILDREN);
-
-        let count = world.count("n5");
-        world.partition(&ALL[..4], &["n5"]);
-        world.run_for(4_000);
-        heal(&mut world, CHILDREN);
-        assert_eq!(lost(&world), count, "{partition}");
+    for name in &ALL {
+        world.join(name, 1, *name == "n1");
     }
+    world.run_for(15_000);
+    world.start_ok("n1", CHILDREN);
+
+    let count = world.count("n5");
+    world.partition(&ALL[..4], &["n5"]);
+    world.run_for(4_000);
+    heal(&mut world, CHILDREN);
+    assert_eq!(lost(&world), count);
 }
 
 #[test]

@@ -166,7 +166,7 @@ fn work_done_after_a_snapshot_is_merged() {
 fn job_finishing_during_move_is_not_restarted() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
         let child = ChildSpec { restart, ..spec("c") };
-        let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
+        let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap().without_handover(), child);
         moving.request_move();
         assert_eq!(moving.take_effects(), ["old: stop Moved"]);
 
@@ -189,7 +189,7 @@ fn job_finishing_during_move_is_not_restarted() {
 #[test]
 fn old_copy_failure_spares_the_successor() {
     let child = ChildSpec { restart: Restart::Temporary, ..spec("c") };
-    let mut moving = Moving::of(&["n1", "n2"], Migration::hot_swap(), child);
+    let mut moving = Moving::of(&["n1", "n2"], Migration::hot_swap().without_handover(), child);
     moving.request_move();
     moving.new_copy(ChildEvent::Started);
     assert_eq!(moving.take_effects(), ["new: start", "old: stop Moved"]);
@@ -204,7 +204,7 @@ fn old_copy_failure_spares_the_successor() {
 fn temporary_child_failing_during_move_ends() {
     for restart in [Restart::Temporary, Restart::Transient, Restart::Permanent] {
         let child = ChildSpec { restart, ..spec("c") };
-        let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap(), child);
+        let mut moving = Moving::of(&["n1", "n2"], Migration::cold_swap().without_handover(), child);
         moving.request_move();
         assert_eq!(moving.take_effects(), ["old: stop Moved"]);
 
@@ -361,7 +361,7 @@ fn standby_without_a_target_is_stopped() {
 #[test]
 fn hanging_start_does_not_block_other_moves() {
     let config = HubConfig {
-        migration: Migration::hot_swap(),
+        migration: Migration::hot_swap().without_handover(),
         concurrent_moves: 1,
         ..HubConfig::new(hub_id())
     };

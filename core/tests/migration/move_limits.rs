@@ -1,6 +1,6 @@
 //! Moves that wait for each other, or for a slow node.
 
-use crate::world::build::{config, steer};
+use crate::world::build::{config, steer, without_handover};
 use crate::world::{World, hub_id, node};
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration};
@@ -76,7 +76,7 @@ fn refused_snapshot_does_not_block_other_moves() {
 /// that now owns the children is slow to start them.
 #[test]
 fn duplicates_stop_regardless_of_move_limit() {
-    let mut world = World::with(&["n1", "n2"], HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2"], HubConfig { concurrent_moves: 1, ..without_handover() });
     world.start_ok("n1", 30);
     world.partition(&["n1"], &["n2"]);
     world.run_for(1_000);

@@ -1,7 +1,7 @@
-//! The end of a move under a driver that confirms serving, step by step.
+//! The end of a move, step by step.
 
 use process_hub_core::ExitReason;
-use process_hub_core::config::{HubConfig, HubOptions};
+use process_hub_core::config::HubConfig;
 use process_hub_core::driver::ChildEvent;
 use process_hub_core::internals::HubInput;
 
@@ -20,11 +20,7 @@ fn failed() -> ChildEvent {
 fn freezing(partition: &str) -> Moving {
     let config: HubConfig = config(&[("migration", "hot:handover"), ("partition", partition)]);
     let mut moving = Moving::with(&["n1", "n2", "n3"], config, spec("c"));
-    for hub in moving.world.hubs.values_mut() {
-        let mut options = HubOptions::default();
-        options.confirms_serving = true;
-        hub.set_options(options);
-    }
+    moving.begins_by_hand = true;
 
     moving.request_move();
     moving.new_copy(ChildEvent::Started);

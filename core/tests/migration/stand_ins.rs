@@ -13,7 +13,6 @@ use crate::world::{World, id, node};
 fn a_retry_does_not_abort_the_move_to_a_stand_in() {
     let names = ["n1", "n2", "n3"];
     let mut world = World::with(&[], handing_over());
-    world.options.reports_trials = true;
     world.states = Some(Default::default());
     for (at, name) in names.into_iter().enumerate() {
         world.join(name, 1, at == 0);

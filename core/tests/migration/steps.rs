@@ -25,6 +25,8 @@ pub(crate) struct Moving {
     pub(crate) drops_aborts: bool,
     /// Whether receivers answer every offered state as if they had no room for it.
     pub(crate) busy: bool,
+    /// Whether the test answers `Effect::BeginServing`. Otherwise each instance succeeds at once, without a record.
+    pub(crate) begins_by_hand: bool,
     pub(crate) from: String,
     pub(crate) to: String,
 }
@@ -67,6 +69,7 @@ impl Moving {
             drops_acks: false,
             drops_aborts: false,
             busy: false,
+            begins_by_hand: false,
             from,
             to,
         }
@@ -90,6 +93,7 @@ impl Moving {
         hub.step(now, input, &mut effects);
 
         let me = self.world.member(name).unwrap();
+        let mut beginning = Vec::new();
         for effect in effects {
             match effect {
                 Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
@@ -102,8 +106,13 @@ impl Moving {
                     self.world.wires.push_back((me.clone(), to, body));
                 }
                 Effect::Reply { id, reply } => drop(self.world.replies.insert(id, reply)),
+                Effect::BeginServing { sequence, .. } if !self.begins_by_hand => beginning.push(sequence),
                 effect => self.seen.push((name.to_owned(), effect)),
             }
+        }
+
+        for sequence in beginning {
+            self.input(name, HubInput::Child { sequence, event: ChildEvent::ServingBegun { result: Ok(()) } });
         }
     }
 
@@ -220,7 +229,7 @@ pub(crate) fn cold() -> Migration {
 }
 
 #[test]
-fn config_rejects_handover_with_replication() {
+fn a_hub_with_replicas_has_no_handover() {
     let redundancy = Redundancy::Replication {
         factor: process_hub_core::config::Factor::Copies(2),
         model: process_hub_core::config::Model::ActiveActive,
@@ -229,8 +238,10 @@ fn config_rejects_handover_with_replication() {
 
     for migration in [hot(), cold()] {
         let config = HubConfig { migration, redundancy: redundancy.clone(), ..HubConfig::new(hub_id()) };
-        let error = config.check().unwrap_err().to_string();
-        assert!(error.contains("handover moves the state of one copy"), "{error}");
+        assert!(!config.hands_over());
+
+        let world = World::with(&["n1"], config);
+        assert!(!world.hubs["n1"].config().migration.hands_over());
     }
 }
 
@@ -287,6 +298,7 @@ fn kept_state_outlasts_failed_standbys() {
     assert_eq!(moving.take_effects(), ["old: start standby"]);
 
     moving.child(&from, 2, ChildEvent::StartFailed { reason: "not now".into() });
+    moving.wait(300);
     assert_eq!(moving.take_effects(), ["old: start standby"]);
     moving.child(&from, 3, ChildEvent::Started);
     assert_eq!(moving.take_effects(), ["old: give 5"]);
@@ -374,13 +386,14 @@ fn kept_state_expires_despite_retries() {
     moving.input(&from, HubInput::MemberDown(gone));
     moving.run();
 
-    for _ in 0..400 {
+    let limit = moving.world.now + Duration::from_secs(600);
+    while moving.world.now < limit + Duration::from_secs(40) {
         moving.wait(100);
         let Some((_, sequence)) = moving.world.hubs[&node(&from)].local().next() else { continue };
         for word in moving.take_effects() {
             match word.as_str() {
                 "old: start standby" => moving.child(&from, sequence, ChildEvent::Started),
-                "old: start" => return,
+                "old: start" => return assert!(moving.world.now >= limit, "the state waits for ten minutes"),
                 "old: stop NotNeeded" => {
                     moving.child(&from, sequence, ChildEvent::Exited { reason: ExitReason::Shutdown });
                 }
@@ -443,7 +456,7 @@ fn a_late_answer_changes_nothing() {
     moving.wait(5_100);
     assert_eq!(moving.take_effects(), ["old: serve"]);
 
-    let queued = vec![Queued { call: None, payload: "late".into() }];
+    let queued = vec![Queued::new(None, "late".into(), None)];
     moving.state(1, b"state", queued);
     assert_eq!(moving.take_effects(), ["old: deliver late"]);
 
@@ -468,7 +481,7 @@ fn messages_wait_and_follow() {
     let there = moving.call(&to, "there");
     assert_eq!(moving.take_effects(), [""; 0], "the old copy is handed nothing");
 
-    let queued = vec![Queued { call: None, payload: "cast".into() }];
+    let queued = vec![Queued::new(None, "cast".into(), None)];
     moving.state(1, b"state", queued);
     moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
     let wanted = moving.take_effects();

@@ -22,9 +22,8 @@ fn boot(second: u64) -> Boot {
     Boot((second * 1_000) << 20)
 }
 
-fn world(names: &[&str], config: HubConfig, protocol: u16) -> World {
+fn world(names: &[&str], config: HubConfig) -> World {
     let mut world = World::with(&[], config);
-    world.max_protocol = protocol;
     world.states = Some(BTreeMap::new());
     for (at, name) in names.iter().enumerate() {
         world.join(name, boot(1).0, at == 0);
@@ -78,24 +77,20 @@ fn meet(world: &mut World) {
 
 #[test]
 fn running_children_win_over_lone_starts() {
-    for (way, protocol) in MIGRATIONS.into_iter().flat_map(|way| [2, 3, 4].map(|protocol| (way, protocol))) {
-        let mut world = world(&["n1", "n2"], config(&[("migration", way)]), protocol);
+    for way in MIGRATIONS {
+        let mut world = world(&["n1", "n2"], config(&[("migration", way)]));
         populate(&mut world);
         begin_alone(&mut world);
         start_again(&mut world);
         meet(&mut world);
-        assert!(
-            children_without_state(&world).is_empty(),
-            "{way}, protocol {protocol}: {:?}",
-            children_without_state(&world)
-        );
+        assert!(children_without_state(&world).is_empty(), "{way}: {:?}", children_without_state(&world));
     }
 }
 
 /// n1 founds the cluster, so like n3 it is alone when it starts the children. n1's starts are earlier, and must win.
 #[test]
 fn the_earlier_of_two_lone_starts_wins() {
-    let mut world = world(&["n1"], config(&[("migration", MIGRATIONS[0])]), 4);
+    let mut world = world(&["n1"], config(&[("migration", MIGRATIONS[0])]));
     populate(&mut world);
     begin_alone(&mut world);
     start_again(&mut world);
@@ -105,7 +100,7 @@ fn the_earlier_of_two_lone_starts_wins() {
 
 #[test]
 fn without_handover_children_that_stay_keep_their_instance() {
-    let mut world = world(&["n1", "n2"], config(&[]), 4);
+    let mut world = world(&["n1", "n2"], config(&[]));
     populate(&mut world);
 
     let before = world.live.clone();
@@ -126,7 +121,7 @@ fn running_instances_win_over_restored_ones() {
         .into_iter()
         .flat_map(|way| [&["n1"][..], &["n1", "n2"]].map(|names| (way, names)))
     {
-        let mut world = world(names, config(&[("migration", way)]), 4);
+        let mut world = world(names, config(&[("migration", way)]));
         populate(&mut world);
 
         let mut saving = world.hubs["n1"].begin_saving();
@@ -144,7 +139,7 @@ fn running_instances_win_over_restored_ones() {
 /// n1 started its instances while alone. They must still win over the fresh copies that a later partition creates.
 #[test]
 fn a_founders_instances_win_over_takeovers() {
-    let mut world = world(&["n1"], config(&[("migration", MIGRATIONS[0])]), 4);
+    let mut world = world(&["n1"], config(&[("migration", MIGRATIONS[0])]));
     populate(&mut world);
     for name in ["n2", "n3"] {
         world.join(name, boot(2).0, false);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::config::{HubConfig, HubOptions, NodeConfig};
+use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::driver::testing::Host;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{HubId, RequestId};
@@ -155,19 +155,10 @@ fn forced_leave_answers_a_waiting_one() {
 }
 
 #[test]
-fn older_members_count_without_an_answer() {
-    let mut net = Net::new(&NAMES[..3]);
-    let mut options = HubOptions::default();
-    options.max_protocol = 3;
-    net.request("n3", Request::OpenHub(founding("majority:3").into(), options));
-    open(&mut net, &NAMES[..2], &founding("majority:3"));
-    assert_eq!(leave_together(&mut net, &["n1"]), ["n1"]);
-    assert_eq!(leave_together(&mut net, &["n2"]), [""; 0]);
-}
-
-#[test]
 fn margin_counts_the_nodes_that_may_fail() {
-    for (partition, spare, after_loss) in [("majority:5", 2, 1), ("static:4", 1, 0), ("dynamic:60", 2, 1)] {
+    for (partition, spare, after_loss) in
+        [("majority:5", 2, 1), ("static:4:startup_confirm=false", 1, 0), ("dynamic:60", 2, 1)]
+    {
         let mut world = World::with(&NAMES, founding(partition));
         world.run_for(2_000);
         assert_eq!(world.hubs["n1"].margin().unwrap().spare(), spare, "{partition}");

@@ -12,7 +12,7 @@ fn late_hello_does_not_undo_rumors() {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("synchronization", "gossip")]));
     world.start_ok("n1", 30);
     world.held_links.insert(direction("n2", "n1"));
-    world.request("n2", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));
+    world.request("n2", steer(Steer::Set { name: "migration".into(), value: "hot:handover=false".into() }));
     let (from, _, body) = world
         .held_messages
         .iter()
@@ -35,7 +35,7 @@ fn late_hello_does_not_undo_rumors() {
 fn change_after_hello_starts_a_new_batch() {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("synchronization", "gossip")]));
     world.held_links.insert(direction("n1", "n2"));
-    world.request("n1", steer(Steer::Set { name: "migration".into(), value: "hot".into() }));
+    world.request("n1", steer(Steer::Set { name: "migration".into(), value: "hot:handover=false".into() }));
     let hello = |(from, _, body): &(_, _, HubMessage)| match body {
         HubMessage::Hello(hello) => Some((Clone::clone(from), hello.clone())),
         _ => None,

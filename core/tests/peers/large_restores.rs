@@ -9,13 +9,14 @@ use process_hub_core::request::StartOptions;
 use process_hub_core::saved::SavedPart;
 use process_hub_core::spec::ChildSpec;
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id};
 
 const COUNT: usize = 16;
 
 /// Two nodes with a `recovery_grace` of zero, whose children are so large that the saved registry has several parts.
 fn running() -> World {
-    let config = HubConfig { recovery_grace: Duration::ZERO, ..HubConfig::new(hub_id()) };
+    let config = HubConfig { recovery_grace: Duration::ZERO, ..without_handover() };
     let mut world = World::with(&["n1", "n2"], config);
     let large = |at| ChildSpec::new(id(format!("c{at}")), Kind::new("counter").unwrap(), vec![0; 60 << 10]);
     world

@@ -9,6 +9,7 @@ use process_hub_core::id::{Boot, Member, RequestId};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{OnFailure, StartError, StartOptions, StartOutcome, StopError, StopOptions, Target};
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A joining node does not know the declared children yet, so it must reject its pending requests when it leaves.
@@ -115,7 +116,7 @@ fn open_call_retains_no_past_incarnation() {
         .map(|at| format!("s{at}"))
         .find(|name| trial.hubs["n1"].owner(&id(name)) == Some(&node("n1")));
     let slow = slow.unwrap();
-    let mut world = World::with(&["n1"], HubConfig { past_lives: 0, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1"], HubConfig { past_lives: 0, ..without_handover() });
     world.start_duration = Duration::from_secs(1_000_000);
     let options = StartOptions { wait: false, ..StartOptions::default() };
     world.request("n1", Request::Start { hub: hub_id(), children: vec![spec(&slow)], options });
@@ -141,7 +142,11 @@ fn open_call_retains_no_past_incarnation() {
 /// A node crashes after each possible step of its leave. The others must take over its children every time.
 #[test]
 fn crash_during_leave_loses_no_child() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap(), Migration::hot_swap().with_handover()] {
+    for migration in [
+        Migration::cold_swap().without_handover(),
+        Migration::hot_swap().without_handover(),
+        Migration::hot_swap().with_handover(),
+    ] {
         let mut steps = 0;
         loop {
             let config = HubConfig { migration: migration.clone(), ..HubConfig::new(hub_id()) };
@@ -176,10 +181,8 @@ fn crash_during_leave_loses_no_child() {
 #[test]
 fn locked_node_leaves_once_joiner_has_synced() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
-    let mut world = World::with(
-        &["n1", "n2", "n3", "n4", "n5"],
-        HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) },
-    );
+    let mut world =
+        World::with(&["n1", "n2", "n3", "n4", "n5"], HubConfig { partition, first_start: true, ..without_handover() });
     world.start_ok("n1", 20);
     world.config.first_start = false;
 

@@ -221,12 +221,13 @@ fn last_copies_are_reported_before_a_node_leaves() {
     };
     assert_eq!(last(&net), Some((20, vec![NotTaking::NotInHub; 2])));
 
-    net.open_with("n2", config(&[("migration", "hot"), ("max_restarts", "3")]));
-    let differs = NotTaking::OtherSettings(vec![("migration".into(), "custom own v1".into(), "hot".into())]);
+    net.open_with("n2", config(&[("migration", "hot:handover=false"), ("max_restarts", "3")]));
+    let differs =
+        NotTaking::OtherSettings(vec![("migration".into(), "custom own v1".into(), "hot:handover=false".into())]);
     assert_eq!(last(&net), Some((20, vec![differs.clone(), NotTaking::NotInHub])));
     let theirs = net.node("n2").hub(&hub_id()).unwrap().mismatches();
     assert_eq!((theirs.len(), theirs[0].member.node.as_str()), (1, "n1"));
-    assert_eq!(theirs[0].words(), "migration is hot here and custom own v1 there");
+    assert_eq!(theirs[0].words(), "migration is hot:handover=false here and custom own v1 there");
 
     net.open_with("n3", HubConfig { max_restarts: 3, ..custom });
     assert_eq!(last(&net), None, "n3 takes them");

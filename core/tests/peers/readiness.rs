@@ -6,7 +6,7 @@ use process_hub_core::NotReady;
 use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::internals::HubInput;
 
-use crate::world::build::custom_migration;
+use crate::world::build::{custom_migration, without_handover};
 use crate::world::{World, hub_id, node};
 
 fn readiness(world: &World, name: &str) -> Result<(), NotReady> {
@@ -63,7 +63,7 @@ fn readiness_survives_membership_changes() {
 #[test]
 fn node_without_quorum_reports_locked() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
-    let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..without_handover() });
     world.run_for(2_000);
     assert_eq!((readiness(&world, "n1"), readiness(&world, "n2")), (Ok(()), Ok(())));
 
@@ -81,7 +81,7 @@ fn node_without_quorum_reports_locked() {
 #[test]
 fn readiness_distinguishes_locked_from_joining() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
-    let mut world = World::with(&[], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&[], HubConfig { partition, ..without_handover() });
     world.join("n1", 1, false);
     assert_eq!(readiness(&world, "n1"), Err(NotReady::Locked));
 

@@ -92,7 +92,7 @@ fn restored_children_wait_beside_mismatched_members() {
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
     let members = ["n1", "n2"].map(|name| world.member(name).unwrap());
-    let config = HubConfig { migration: Migration::hot_swap(), ..world.config.clone() };
+    let config = HubConfig { migration: Migration::hot_swap().without_handover(), ..world.config.clone() };
     let n3 = Member { node: node("n3"), boot: Boot(2) };
     world
         .hubs

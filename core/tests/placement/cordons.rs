@@ -11,6 +11,7 @@ use process_hub_core::spec::{Labels, Restart, Role};
 use process_hub_core::steering::{Steer, SteerError, Steered};
 use process_hub_core::{ExitReason, Hub};
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};
 
 fn steer(world: &mut World, at: &str, act: Steer) -> Option<Result<Steered, SteerError>> {
@@ -54,7 +55,7 @@ fn move_to_node_lacking_labels_is_rejected() {
 
 fn copies(model: Model) -> HubConfig {
     let redundancy = Redundancy::Replication { factor: Factor::Copies(2), model, signal: Signal::None };
-    HubConfig { redundancy, ..HubConfig::new(hub_id()) }
+    HubConfig { redundancy, ..without_handover() }
 }
 
 /// With one of two nodes cordoned, a new child can have only one copy. The start must not wait for the second.
@@ -145,7 +146,7 @@ fn exit_after_snapshot_keeps_child_declared() {
 /// The only other node is cordoned during a drain. The remaining children have nowhere to go, so they keep running.
 #[test]
 fn draining_node_keeps_children_without_target() {
-    let config = HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) };
+    let config = HubConfig { concurrent_moves: 1, ..without_handover() };
     let mut world = World::with(&["n1", "n2"], config);
     world.start_ok("n1", 40);
     world.start_duration = Duration::from_secs(1);

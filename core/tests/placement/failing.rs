@@ -8,7 +8,6 @@ use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::id::NodeId;
 use process_hub_core::internals::HubInput;
 use process_hub_core::steering::{Rule, Steer};
-use process_hub_core::wire::PROTOCOL;
 
 use crate::world::build::{config, steer};
 use crate::world::{World, hub_id, id, node, spec};
@@ -16,10 +15,9 @@ use crate::world::{World, hub_id, id, node, spec};
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// Three nodes that move a child after three failures, and the node that runs their child `c0`.
-fn cluster(config: HubConfig, max_protocol: u16) -> (World, String) {
+fn cluster(config: HubConfig) -> (World, String) {
     let mut world = World::with(&[], config);
     world.options.move_after_failures.insert(spec("c0").kind, 3);
-    world.max_protocol = max_protocol;
     world.states = Some(BTreeMap::new());
 
     for name in &NAMES {
@@ -32,7 +30,7 @@ fn cluster(config: HubConfig, max_protocol: u16) -> (World, String) {
 }
 
 fn plain() -> (World, String) {
-    cluster(config(&[]), PROTOCOL)
+    cluster(config(&[]))
 }
 
 fn place(world: &World) -> String {
@@ -58,8 +56,10 @@ fn others(first: &str) -> Vec<&'static str> {
 
 #[test]
 fn child_moves_at_its_limit_and_every_node_explains_why() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover(), Migration::Autonomous] {
-        let (mut world, first) = cluster(HubConfig { migration, ..HubConfig::new(hub_id()) }, PROTOCOL);
+    for migration in
+        [Migration::cold_swap().without_handover(), Migration::hot_swap().with_handover(), Migration::Autonomous]
+    {
+        let (mut world, first) = cluster(HubConfig { migration, ..HubConfig::new(hub_id()) });
         fail(&mut world, 2);
         assert_eq!(place(&world), first);
 
@@ -82,13 +82,6 @@ fn a_normal_end_or_a_long_run_resets_the_count() {
     fail(&mut world, 2);
     world.run_for(60_000);
     fail(&mut world, 2);
-    assert_eq!(place(&world), first);
-}
-
-#[test]
-fn child_stays_under_an_older_protocol() {
-    let (mut world, first) = cluster(config(&[]), 4);
-    fail(&mut world, 4);
     assert_eq!(place(&world), first);
 }
 
@@ -149,8 +142,8 @@ fn old_failures_do_not_hold_up_a_drain() {
 #[test]
 fn state_survives_a_move_to_a_node_where_the_child_fails() {
     for migration in [Migration::cold_swap(), Migration::hot_swap()] {
-        let config = HubConfig { migration: migration.with_handover(), ..HubConfig::new(hub_id()) };
-        let (mut world, first) = cluster(config, PROTOCOL);
+        let config = HubConfig { migration, ..HubConfig::new(hub_id()) };
+        let (mut world, first) = cluster(config);
         let broken = node(others(&first)[0]);
 
         world.states.as_mut().unwrap().insert((id("c0"), node(&first)), "work".into());

@@ -11,7 +11,7 @@ use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::{ExitReason, Hub};
 
 use crate::migration::steps::{Moving, hot};
-use crate::world::build::{children, config, direction, start};
+use crate::world::build::{children, config, direction, start, without_handover};
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A hub with guided distribution, and the id of a child whose placement n1 decides.
@@ -21,7 +21,7 @@ fn guided() -> (World, ChildId) {
         HubConfig {
             distribution: Distribution::Guided,
             restart_backoff: Duration::from_secs(1),
-            ..HubConfig::new(hub_id())
+            ..without_handover()
         },
     );
 
@@ -183,7 +183,17 @@ fn standby_with_stale_token_is_replaced() {
     let from = moving.world.member(&moving.to).unwrap();
     moving.input(&source, HubInput::Message { from, body: HubMessage::Resync { epoch: 9 } });
     moving.input(&source, HubInput::Tick);
-    moving.new_copy(ended());
+
+    // No message arrives until the target has tried again.
+    let target = moving.to.clone();
+    let (_, sequence) = moving.world.hubs[target.as_str()].local().next().unwrap();
+    moving.input(&target, HubInput::Child { sequence, event: ended() });
+    for _ in 0..10 {
+        moving.world.now += Duration::from_millis(50);
+        moving.input(&target, HubInput::Tick);
+    }
+
+    moving.run();
     moving.new_copy(ChildEvent::Started);
     moving.wait(1_100);
     assert_eq!(moving.take_effects(), ["new: start standby", "old: serve", "new: stop NotNeeded"]);

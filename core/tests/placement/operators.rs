@@ -11,6 +11,7 @@ use process_hub_core::internals::{HandoverStep, HubInput, HubMessage};
 use process_hub_core::request::StartOptions;
 use process_hub_core::steering::{Steer, SteerError, Steered};
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};
 
 fn ask(world: &mut World, at: &str, act: Steer) -> RequestId {
@@ -19,7 +20,7 @@ fn ask(world: &mut World, at: &str, act: Steer) -> RequestId {
 
 fn copies(copies: u32, model: Model) -> HubConfig {
     let redundancy = Redundancy::Replication { factor: Factor::Copies(copies), model, signal: Signal::None };
-    HubConfig { redundancy, ..HubConfig::new(hub_id()) }
+    HubConfig { redundancy, ..without_handover() }
 }
 
 fn mapped(child: &str, nodes: &[&str]) -> StartOptions {
@@ -46,7 +47,7 @@ fn migrate(child: &str, to: &str, seconds: u64) -> Steer {
 #[test]
 fn guided_child_stays_when_target_is_lost() {
     let mut world =
-        World::with(&["n1", "n2", "n3"], HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) });
+        World::with(&["n1", "n2", "n3"], HubConfig { distribution: Distribution::Guided, ..without_handover() });
     world.start("n1", vec![spec("a")], mapped("a", &["n1"])).unwrap();
 
     for other in ["n1", "n3"] {
@@ -65,7 +66,11 @@ fn guided_child_stays_when_target_is_lost() {
 
 #[test]
 fn leave_completes_when_other_node_is_cordoned() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap(), Migration::hot_swap().with_handover()] {
+    for migration in [
+        Migration::cold_swap().without_handover(),
+        Migration::hot_swap().without_handover(),
+        Migration::hot_swap().with_handover(),
+    ] {
         let mut world =
             World::with(&["n1", "n2"], HubConfig { migration: migration.clone(), ..HubConfig::new(hub_id()) });
         world.states = Some(Default::default());
@@ -98,7 +103,7 @@ fn draining_node_keeps_copies_when_peer_leaves() {
     for weightless in [false, true] {
         let signal = Signal::None;
         let redundancy = Redundancy::Replication { factor: Factor::ClusterSize, model: Model::ActiveActive, signal };
-        let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+        let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..without_handover() });
         world.start_ok("n1", 20);
         world.run_for(1_000);
         assert_eq!(world.live.len(), 40);
@@ -118,7 +123,7 @@ fn draining_node_keeps_copies_when_peer_leaves() {
 /// Two copies meet after a partition, and all nodes have weight 0. One copy stays and gets the other's state.
 #[test]
 fn one_duplicate_survives_without_owners() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover()] {
+    for migration in [Migration::cold_swap().without_handover(), Migration::hot_swap().with_handover()] {
         let mut world =
             World::with(&["n1", "n2"], HubConfig { migration: migration.clone(), ..HubConfig::new(hub_id()) });
         world.states = Some(Default::default());
@@ -151,7 +156,7 @@ fn one_replica_survives_without_owners() {
     let signal = Signal::Active;
     for model in [Model::ActivePassive, Model::ActiveActive] {
         let redundancy = Redundancy::Replication { factor, model, signal };
-        let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+        let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..without_handover() });
         world.start_ok("n1", 20);
         assert_eq!(world.live.len(), 40);
 
@@ -174,7 +179,7 @@ fn one_replica_survives_without_owners() {
 fn lost_lease_grant_barely_delays_drain() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     let lease = Duration::from_secs(60);
-    let config = HubConfig { partition, lease, first_start: true, ..HubConfig::new(hub_id()) };
+    let config = HubConfig { partition, lease, first_start: true, ..without_handover() };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.run_for(2_000);
     world.start_ok("n1", 20);
@@ -270,7 +275,7 @@ fn pause_applies_under_autonomous_migration() {
 fn guided_move_keeps_absent_node_mapped() {
     for factor in [Factor::Copies(3), Factor::ClusterSize] {
         let redundancy = Redundancy::Replication { factor, model: Model::ActiveActive, signal: Signal::None };
-        let config = HubConfig { distribution: Distribution::Guided, redundancy, ..HubConfig::new(hub_id()) };
+        let config = HubConfig { distribution: Distribution::Guided, redundancy, ..without_handover() };
         let mut world = World::with(&["n1", "n2", "n3"], config);
         world.start("n1", vec![spec("a")], mapped("a", &["n1", "n2", "n3"])).unwrap();
         assert_eq!(hosts(&world, "a").len(), 3);
@@ -382,7 +387,7 @@ fn pause_stops_unneeded_standbys() {
 #[test]
 fn briefly_lost_member_causes_no_duplicates() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
-    let mut world = World::with(&["n1", "n2"], HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2"], HubConfig { partition, first_start: true, ..without_handover() });
     world.start_ok("n1", 6_000);
     world.hangs = world.live.keys().map(|(child, _)| child.clone()).collect();
     world.join("n3", 1, false);
@@ -401,7 +406,7 @@ fn briefly_lost_member_causes_no_duplicates() {
 /// A completed move must not be undone when the node through which the operator requested it restarts.
 #[test]
 fn completed_move_survives_operator_node_restart() {
-    let config = HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
+    let config = HubConfig { distribution: Distribution::Guided, ..without_handover() };
     let mut world = World::with(&["n1", "n2", "n3", "n4"], config);
     world.start("n1", vec![spec("a")], mapped("a", &["n4"])).unwrap();
     world.loses = Some(|from, to, body| {

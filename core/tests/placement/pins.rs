@@ -14,15 +14,16 @@ use process_hub_core::spec::{ChildSpec, Labels};
 use process_hub_core::steering::{Change, Obstacle, Rule, Steer, SteerError, Steered};
 use process_hub_core::strategy::{Candidate, Distribute, Tolerate};
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};
 
 fn guided() -> HubConfig {
-    HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) }
+    HubConfig { distribution: Distribution::Guided, ..without_handover() }
 }
 
 fn balanced() -> HubConfig {
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
-    HubConfig { distribution, ..HubConfig::new(hub_id()) }
+    HubConfig { distribution, ..without_handover() }
 }
 
 fn mapped(mapping: &[(&str, &[&str])]) -> StartOptions {
@@ -340,10 +341,7 @@ impl Distribute for LastByName {
 
 #[test]
 fn no_distribution_chooses_a_node_of_weight_zero() {
-    let custom = HubConfig {
-        distribution: Distribution::Custom(Arc::new(LastByName)),
-        ..HubConfig::new(hub_id())
-    };
+    let custom = HubConfig { distribution: Distribution::Custom(Arc::new(LastByName)), ..without_handover() };
     for config in [balanced(), custom] {
         let mut world = World::with(&["n1", "n2", "n3"], config);
         world.steer("n3", Steer::Weight(0)).unwrap();

@@ -1,6 +1,6 @@
 //! Placement where messages of different members overtake each other, or are lost.
 
-use crate::world::build::{balanced, children, direction, start, steer};
+use crate::world::build::{balanced, children, direction, start, steer, without_handover};
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -66,7 +66,7 @@ fn a_partly_broadcast_pause_outlives_its_author() {
 #[test]
 fn stopped_copy_ends_despite_concurrent_start() {
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
-    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..without_handover() });
 
     // n3 receives no starts, and n1 never finishes comparing its registry with n3's.
     world.loses = Some(|_, to, body| match body {
@@ -102,7 +102,7 @@ fn stopped_copy_ends_despite_concurrent_start() {
 #[test]
 fn a_partly_broadcast_pin_outlives_its_author() {
     let restart_backoff = Duration::from_secs(1);
-    let mut world = World::with(&["n1", "n2"], HubConfig { restart_backoff, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2"], HubConfig { restart_backoff, ..without_handover() });
     world.start_ok("n1", 60);
 
     let on = |world: &World, name: &str| -> Vec<ChildId> {
@@ -221,7 +221,7 @@ impl Replicate for OnHalfOfThem {
 fn new_copy_respects_promotion_during_pause() {
     let redundancy = Redundancy::Custom(Arc::new(OnHalfOfThem));
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
-    let mut world = World::with(&names, HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&names, HubConfig { redundancy, ..without_handover() });
     world.start_ok("n1", 200);
     world.request("n3", steer(Steer::Pause));
     world.run_for(100);
@@ -271,7 +271,7 @@ fn new_copy_respects_promotion_during_pause() {
 fn next_active_copy_has_higher_token() {
     let redundancy =
         Redundancy::Replication { factor: Factor::Copies(3), model: Model::ActivePassive, signal: Signal::None };
-    let config = HubConfig { redundancy, distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
+    let config = HubConfig { redundancy, distribution: Distribution::Guided, ..without_handover() };
     let mut world = World::with(&["n1", "n2", "n3"], config);
 
     let start = |nodes: [&str; 3]| {

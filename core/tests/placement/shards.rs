@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::hashing::{Ring, Spread, stable_hash};
 use process_hub_core::id::NodeId;
 use process_hub_core::request::StartOptions;
-use process_hub_core::steering::{Change, Steer};
+use process_hub_core::steering::Steer;
 
 use crate::world::build::steer;
 use crate::world::{World, id, node, spec};
@@ -132,20 +132,6 @@ fn rest(world: &mut World) -> (usize, usize) {
         assert!(world.live.keys().all(|(id, host)| hub.owner(id) == Some(host)), "{name} disagrees");
     }
     (world.count("n7"), world.starts)
-}
-
-#[test]
-fn shards_follow_the_ring_while_an_older_node_is_a_member() {
-    let mut world = hosting(LABEL);
-    assert_eq!(rest(&mut world), (40, 256));
-
-    world.max_protocol = 5;
-    world.join("old", 1, false);
-    assert_eq!(rest(&mut world), (44, 260));
-    assert_eq!(world.hubs["n1"].plan(&Change::Leave(node("old"))).unwrap().total, 4);
-
-    world.crash("old");
-    assert_eq!(rest(&mut world), (40, 264));
 }
 
 #[test]

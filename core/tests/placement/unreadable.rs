@@ -15,7 +15,7 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::{Steer, SteerError};
 use process_hub_core::strategy::{Candidate, Distribute};
 
-use crate::world::build::{direction, steer};
+use crate::world::build::{direction, steer, without_handover};
 use crate::world::{World, hub_id, id, node, spec};
 
 fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
@@ -58,7 +58,7 @@ fn announced_early(migration: Migration) -> World {
 
 #[test]
 fn report_that_overtakes_its_start_is_kept() {
-    let world = announced_early(Migration::cold_swap());
+    let world = announced_early(Migration::cold_swap().without_handover());
     assert_eq!(world.hooks_of(HookKind::ChildStartFailed), []);
     assert_eq!(world.count("n3"), 8);
 }
@@ -112,6 +112,8 @@ fn kept_state_returns_when_spec_is_unreadable() {
         .start("n1", specs, StartOptions { child_mapping, ..StartOptions::default() })
         .unwrap();
     world.failing.insert(node("n2"));
+    // A start that failed at once would send the states back before the report.
+    world.start_duration = Duration::from_millis(500);
     for child in &children {
         world
             .states
@@ -177,7 +179,9 @@ fn healed_under_custom(migration: Migration) -> World {
 
 #[test]
 fn custom_distribution_chooses_among_readers() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap(), Migration::Autonomous] {
+    for migration in
+        [Migration::cold_swap().without_handover(), Migration::hot_swap().without_handover(), Migration::Autonomous]
+    {
         let world = healed_under_custom(migration.clone());
         assert_eq!((world.live.len(), world.count("n3")), (8, 8), "{migration:?}");
     }
@@ -186,7 +190,7 @@ fn custom_distribution_chooses_among_readers() {
 #[test]
 fn state_survives_a_move_to_an_unreadable_custom_owner() {
     for migration in [Migration::cold_swap(), Migration::hot_swap()] {
-        let world = healed_under_custom(migration.with_handover());
+        let world = healed_under_custom(migration);
         assert_eq!(world.count("n3"), 8);
         assert!(world.live.keys().all(|copy| world.states.as_ref().unwrap()[copy] == "work"));
     }
@@ -195,7 +199,7 @@ fn state_survives_a_move_to_an_unreadable_custom_owner() {
 #[test]
 fn load_balancer_replaces_an_owner_that_cannot_read() {
     let distribution = Distribution::CentralizedLoadBalancer(Default::default());
-    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..without_handover() });
     world.start_ok("n1", 9);
     assert!(world.count("n2") > 0);
 

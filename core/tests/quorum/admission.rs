@@ -1,7 +1,7 @@
 //! Nodes that do not count for a quorum, or not yet.
 
-use crate::world::build::{direction, steer};
-use crate::world::{World, hub_id};
+use crate::world::World;
+use crate::world::build::{direction, steer, without_handover};
 use process_hub_core::config::{HubConfig, Partition, Synchronization};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::{HubInput, HubMessage};
@@ -15,7 +15,7 @@ fn rumors_of_unadmitted_nodes_are_not_forwarded() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
     let synchronization = Synchronization::Gossip { sync_interval: Duration::from_secs(15), recipients: 1 };
     let names = ["n1", "n2", "n3", "n4", "n5"];
-    let mut world = World::with(&names, HubConfig { partition, synchronization, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&names, HubConfig { partition, synchronization, ..without_handover() });
     world.run_for(60_000);
     // n6 joins but never receives the declared children. Meanwhile the others lose their majority.
     world.loses = Some(|_, to, body| {
@@ -44,7 +44,7 @@ fn rumors_of_unadmitted_nodes_are_not_forwarded() {
 #[test]
 fn uncounted_node_asks_once_per_round() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
-    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..without_handover() });
     world.run_for(60_000);
     world.crash("n3");
 
@@ -65,7 +65,7 @@ fn uncounted_node_asks_once_per_round() {
 #[test]
 fn excluded_members_children_run_elsewhere() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
-    let mut world = World::with(&["a", "b"], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["a", "b"], HubConfig { partition, ..without_handover() });
     world.run_for(30_000);
     world.start_ok("a", 40);
     world.partition(&["a"], &["b"]);

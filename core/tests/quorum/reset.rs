@@ -11,6 +11,7 @@ use process_hub_core::internals::{
 };
 use process_hub_core::{Attributes, Hub, Phase, Time};
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, node};
 
 fn member(name: &str) -> Member {
@@ -76,6 +77,12 @@ impl Restarted {
 
     fn receive(&mut self, from: &str, body: HubMessage) -> Vec<HubMessage> {
         self.sent_after(HubInput::Message { from: member(from), body })
+    }
+
+    /// Lets n3 report a quorum state, with the names of both peers.
+    fn learn(&mut self, known: Known) {
+        let names = vec![node("n2"), node("n3")];
+        self.receive("n3", HubMessage::Memory(WireMemory { known, names, losses: vec![] }));
     }
 
     /// Advances time and ticks the hub, which begins a lease round if one is due.
@@ -144,7 +151,7 @@ fn waited_node_counts_after_reset() {
 #[test]
 fn reset_counts_although_epoch_is_known() {
     let mut n1 = Restarted::new();
-    n1.receive("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: after_reset() });
+    n1.learn(after_reset());
     assert_eq!(n1.reported_standing(), Standing::Waited, "n1 may have known this epoch before its restart");
     n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
     assert_eq!(n1.reported_standing(), Standing::Counted);
@@ -176,7 +183,7 @@ fn names_of_another_epoch_are_no_reset() {
 #[test]
 fn superseded_reset_is_ignored() {
     let mut n1 = Restarted::new();
-    n1.receive("n3", HubMessage::LeaseAsk { round: 1, ballot: 0, known: Known { epoch: 2, ..after_reset() } });
+    n1.learn(Known { epoch: 2, ..after_reset() });
     n1.receive("n2", HubMessage::Reset(WireMemory { known: after_reset(), ..WireMemory::default() }));
     assert_eq!(n1.reported_standing(), Standing::Waited);
 }
@@ -253,7 +260,7 @@ fn names_are_resent_after_reconnect() {
 #[test]
 fn unadmitted_node_sustains_no_lease() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
-    let config = HubConfig { partition, first_start: true, ..HubConfig::new(hub_id()) };
+    let config = HubConfig { partition, first_start: true, ..without_handover() };
     let mut world = World::with(&["n1", "n2", "n3"], config);
     world.start_ok("n1", 30);
 

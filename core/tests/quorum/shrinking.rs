@@ -143,19 +143,6 @@ fn forgetting_frees_a_fixed_place() {
     assert_eq!(serving(&world), ["n1", "n2", "n4"]);
 }
 
-#[test]
-fn removal_waits_for_older_members() {
-    let mut world = founded("majority:4", &FIVE[..4], false);
-    leave(&mut world, "n3");
-    world.max_protocol = 3;
-    add(&mut world, "n3", 20);
-    world.crash("n4");
-    forget(&mut world, "n1", "n4");
-    world.run_for(10_000);
-    world.crash("n2");
-    assert_eq!(serving(&world).len(), 0);
-}
-
 /// The newcomers n4 and n5 both get the quorum state from a majority, but only n1 learns their names before the
 /// partition. These three must not count as a majority.
 #[test]

@@ -20,7 +20,7 @@ fn waiting(rule: &str) -> World {
 
 #[test]
 fn a_new_hub_is_locked_below_its_startup_nodes() {
-    for rule in ["divergence", "dynamic:60", "static:2", "majority:3"] {
+    for rule in ["divergence", "dynamic:60", "static:2:startup_confirm=false", "majority:3"] {
         let mut world = waiting(rule);
         for hub in world.hubs.values() {
             assert_eq!(hub.readiness(), Err(NotReady::Locked), "{rule}");

@@ -10,6 +10,7 @@ use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::steering::Steer;
 use process_hub_core::{ExitReason, Hub};
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A child id that is owned by the node `at`.
@@ -59,7 +60,7 @@ fn early_finished_replica_counts_as_started() {
     for asked in ["n1", "n2"] {
         let factor = Factor::Copies(2);
         let redundancy = Redundancy::Replication { factor, model: Model::ActiveActive, signal: Signal::None };
-        let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+        let mut world = World::with(&["n1", "n2"], HubConfig { redundancy, ..without_handover() });
         let job = ChildSpec { restart: Restart::Transient, ..spec("job") };
         let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
 
@@ -99,7 +100,7 @@ fn job_finishing_during_lock_or_leave_ends() {
     for leaves in [false, true] {
         let partition = Partition::DynamicQuorum { quorum_size: 80, threshold_time: Duration::from_secs(100) };
         let names = if leaves { &["n1"][..] } else { &["n1", "n2", "n3"] };
-        let mut world = World::with(names, HubConfig { partition, ..HubConfig::new(hub_id()) });
+        let mut world = World::with(names, HubConfig { partition, ..without_handover() });
         let job = child_owned_by(&world, "n1");
         world.hangs.insert(id(&job));
         ask(&mut world, spec(&job).restart(Restart::Temporary), StartOptions::default());
@@ -123,7 +124,7 @@ fn job_finishing_during_lock_or_leave_ends() {
 #[test]
 fn start_before_first_quorum_succeeds_immediately() {
     let partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
-    let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2"], HubConfig { partition, ..without_handover() });
     let options = StartOptions { on_failure: OnFailure::Rollback, ..StartOptions::default() };
     let request = ask(&mut world, spec("c"), options);
     assert_eq!(answer(&mut world, request).map(|result| result.status), Some(Status::Ok));
@@ -168,7 +169,7 @@ fn leaving_members_ack_is_not_durable() {
 fn paused_start_completes_with_enough_copies() {
     let redundancy =
         Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActiveActive, signal: Signal::None };
-    let config = HubConfig { redundancy, ..HubConfig::new(hub_id()) };
+    let config = HubConfig { redundancy, ..without_handover() };
     let all = World::with(&["n1", "n2", "n3", "n4"], config.clone());
     let mut world = World::with(&["n1", "n2", "n3"], config);
     let mut names = (0..).map(|at| format!("c{at}"));

@@ -149,8 +149,8 @@ fn queued_call_survives_raised_boot() {
 #[test]
 fn services_answer_in_a_locked_hub() {
     let mut world = World::with(&["n1", "n2"], config(&[("partition", "majority:7")]));
-    world.max_protocol = 4;
-    world.join("old", 1, false);
+    // This member is up, but does not run the hub.
+    world.input("n1", HubInput::MemberUp(Member { node: node("hubless"), boot: Boot(1) }));
     world.run_for(100);
     assert!(world.hubs["n1"].is_locked());
 
@@ -169,7 +169,7 @@ fn services_answer_in_a_locked_hub() {
         assert_eq!(ask(&mut world, name), Reply::Call(Ok("x".into())));
     }
 
-    for name in ["old", "absent"] {
+    for name in ["hubless", "absent"] {
         assert_eq!(ask(&mut world, name), Reply::Call(Err(CallError::NotFound(id("echo")))));
     }
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Call { .. }));
@@ -177,22 +177,4 @@ fn services_answer_in_a_locked_hub() {
 
     world.input("n1", HubInput::Congested(world.member("n2").unwrap()));
     assert_eq!(ask(&mut world, "n2"), Reply::Call(Err(CallError::Overloaded(id("echo")))));
-}
-
-#[test]
-#[expect(deprecated, reason = "earlier drivers call each other in this way")]
-fn call_to_a_driver_goes_to_its_node() {
-    let mut world = World::new(&["n1", "n2"]);
-    let Member { node: callee, boot } = world.member("n2").unwrap();
-    let to = Target::Pid(id("c0"), Pid { node: callee, boot, sequence: Pid::DRIVER });
-    let request = Request::Call { hub: hub_id(), to, payload: "x".into(), timeout: Duration::from_secs(5) };
-    world.input("n1", HubInput::Request { id: RequestId(77), request });
-
-    let calls: Vec<_> = world
-        .wires
-        .iter()
-        .filter(|(.., body)| matches!(body, HubMessage::Call { sequence: Pid::DRIVER, .. }))
-        .map(|(_, to, _)| to.node.as_str())
-        .collect();
-    assert_eq!(calls, ["n2"]);
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::limits;
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effects, Reply, Request};
 use process_hub_core::id::{Boot, Member, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{CallError, GetOrStartOutcome, Target};
@@ -23,9 +23,8 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(host_speaks: u16) -> Pair {
+    fn new() -> Pair {
         let mut world = World::new(&["n1"]);
-        world.max_protocol = host_speaks;
         world.join("n2", 1, false);
         world.run_for(500);
 
@@ -36,8 +35,8 @@ impl Pair {
         Pair { world, child, owed: Vec::new(), handled: 0 }
     }
 
-    fn started(host_speaks: u16) -> Pair {
-        let mut pair = Pair::new(host_speaks);
+    fn started() -> Pair {
+        let mut pair = Pair::new();
         pair.world.start("n1", vec![spec(&pair.child)], Default::default()).unwrap();
         pair
     }
@@ -97,7 +96,7 @@ impl Pair {
 
 #[test]
 fn a_lost_call_is_sent_again() {
-    let mut pair = Pair::started(4);
+    let mut pair = Pair::started();
     let call = pair.call("x".into());
     pair.relink();
     pair.settle();
@@ -106,7 +105,7 @@ fn a_lost_call_is_sent_again() {
 
 #[test]
 fn a_lost_reply_is_sent_again() {
-    let mut pair = Pair::started(4);
+    let mut pair = Pair::started();
     let call = pair.call("x".into());
     pair.deliver();
     pair.reply();
@@ -117,7 +116,7 @@ fn a_lost_reply_is_sent_again() {
 
 #[test]
 fn a_call_in_progress_outlasts_its_link() {
-    let mut pair = Pair::started(4);
+    let mut pair = Pair::started();
     let call = pair.call("x".into());
     pair.deliver();
     pair.relink();
@@ -130,7 +129,7 @@ fn a_call_in_progress_outlasts_its_link() {
 
 #[test]
 fn a_call_behind_its_inquiry_is_handled_once() {
-    let mut pair = Pair::started(4);
+    let mut pair = Pair::started();
     let call = pair.call("x".into());
     let late = pair.world.wires.pop_back().unwrap();
     pair.relink();
@@ -141,7 +140,7 @@ fn a_call_behind_its_inquiry_is_handled_once() {
 
 #[test]
 fn a_slow_reply_is_not_sent_twice() {
-    let mut pair = Pair::started(4);
+    let mut pair = Pair::started();
     let call = pair.call("x".into());
     pair.deliver();
     pair.reply();
@@ -159,7 +158,7 @@ fn a_slow_reply_is_not_sent_twice() {
 #[test]
 fn a_loss_that_no_link_shows_is_found_within_a_second() {
     for (from, to) in [("n1", "n2"), ("n2", "n1")] {
-        let mut pair = Pair::started(4);
+        let mut pair = Pair::started();
         pair.world.cut.insert(direction(from, to));
         let call = pair.call("x".into());
         pair.world.run_for(1_200);
@@ -173,7 +172,7 @@ fn a_loss_that_no_link_shows_is_found_within_a_second() {
 
 #[test]
 fn a_reply_that_was_not_kept_fails_at_once() {
-    let mut pair = Pair::started(4);
+    let mut pair = Pair::started();
     let large = Bytes::from(vec![7; limits::PAYLOAD]);
     let calls = [(); 4].map(|()| pair.call(large.clone()));
 
@@ -187,7 +186,7 @@ fn a_reply_that_was_not_kept_fails_at_once() {
 
 #[test]
 fn a_raised_boot_repeats_no_call() {
-    let mut pair = Pair::started(4);
+    let mut pair = Pair::started();
     let call = pair.call("x".into());
     pair.deliver();
 
@@ -206,42 +205,27 @@ fn a_raised_boot_repeats_no_call() {
 }
 
 #[test]
-fn a_call_to_an_older_node_fails_with_its_link() {
-    let mut pair = Pair::started(3);
-    let call = pair.call("x".into());
-    let mut effects = Effects::new();
-    let later = pair.world.now + Duration::from_secs(1);
-    pair.world.hubs["n1"].clone().step(later, HubInput::Tick, &mut effects);
-    assert!(!effects.iter().any(|effect| matches!(effect, Effect::Send { .. })), "{effects:?}");
+fn get_or_start_outlasts_its_link() {
+    let mut pair = Pair::new();
+    let asked = RequestId(77);
+    let request = Request::GetOrStart { hub: hub_id(), spec: spec(&pair.child), timeout: Duration::from_secs(60) };
+    pair.world.input("n1", HubInput::Request { id: asked, request });
+    assert!(
+        pair.world
+            .wires
+            .iter()
+            .any(|(.., body)| matches!(body, HubMessage::StartOnce { .. }))
+    );
 
     pair.relink();
-    assert_eq!(pair.outcome(call), pair.gone());
-}
-
-#[test]
-fn get_or_start_outlasts_its_link() {
-    for host_speaks in [3, 4] {
-        let mut pair = Pair::new(host_speaks);
-        let asked = RequestId(77);
-        let request = Request::GetOrStart { hub: hub_id(), spec: spec(&pair.child), timeout: Duration::from_secs(60) };
-        pair.world.input("n1", HubInput::Request { id: asked, request });
-        assert!(
-            pair.world
-                .wires
-                .iter()
-                .any(|(.., body)| matches!(body, HubMessage::StartOnce { .. }))
-        );
-
-        pair.relink();
-        pair.world.run_for(50);
-        assert_eq!(pair.world.replies.get(&asked), Some(&Reply::GetOrStart(Ok(GetOrStartOutcome::Started))));
-        assert_eq!(pair.world.starts, 1);
-    }
+    pair.world.run_for(50);
+    assert_eq!(pair.world.replies.get(&asked), Some(&Reply::GetOrStart(Ok(GetOrStartOutcome::Started))));
+    assert_eq!(pair.world.starts, 1);
 }
 
 #[test]
 fn a_lost_decision_is_sent_again() {
-    let mut pair = Pair::new(4);
+    let mut pair = Pair::new();
     pair.world.broken.insert(id(&pair.child));
     pair.world.loses = Some(|_, _, body| matches!(body, HubMessage::CallReply { .. }));
 

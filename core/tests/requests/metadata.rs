@@ -12,11 +12,10 @@ use process_hub_core::metadata::{MetadataChange, MetadataError};
 use process_hub_core::request::StartOptions;
 use process_hub_core::saved::{SavedPart, files};
 use process_hub_core::spec::Metadata;
-use process_hub_core::steering::Steer;
 use process_hub_core::wire::record::RecordedStep;
 use proptest::prelude::*;
 
-use crate::world::build::{config, direction, steer};
+use crate::world::build::{config, direction};
 use crate::world::{World, hub_id, id, node, spec};
 
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
@@ -219,25 +218,6 @@ fn removals_take_bounded_room_and_stay_when_an_outdated_node_returns() {
     assert!(bytes.len() < 20 * limits::METADATA_KEYS, "{}", bytes.len());
 }
 
-#[test]
-fn an_older_node_is_named_until_it_is_forgotten() {
-    let mut world = cluster();
-    world.max_protocol = 6;
-    world.join("old", 1, false);
-    let refused = Err(MetadataError::OlderRelease(vec![node("old")]));
-    assert_eq!(change(&mut world, "old", remove("tag")), refused);
-    assert_eq!(change(&mut world, "n1", remove("tag")), refused);
-    world.crash("old");
-    world.crash("n3");
-    assert_eq!(change(&mut world, "n1", remove("tag")), refused);
-    world.request("n1", steer(Steer::Forget { node: node("old") }));
-    assert_eq!(change(&mut world, "n1", remove("tag")), Ok(()));
-
-    world.max_protocol = 7;
-    world.join("n4", 1, false);
-    assert_eq!(change(&mut world, "n4", set("tag", "blue")), Ok(()), "n4 has never met the absent n3");
-}
-
 /// Every later release must read the fixture.
 #[test]
 fn changed_metadata_is_saved_recorded_and_restored() {
@@ -289,7 +269,7 @@ proptest! {
         world.release();
         world.run_for(100_000);
         prop_assert!(agreed(&world).size() <= limits::METADATA && agreed(&world).tag() == Some("red"));
-        prop_assert!(world.hubs.values().all(|hub| hub.registry().digest(true) == world.hubs["n1"].registry().digest(true)));
+        prop_assert!(world.hubs.values().all(|hub| hub.registry().digest() == world.hubs["n1"].registry().digest()));
     }
 }
 
@@ -301,50 +281,29 @@ fn a_change_without_effect_leaves_the_way_back_open() {
     assert!(world.hubs.values().all(|hub| !hub.registry().has_changed_metadata()));
 }
 
-/// Loses n3, which speaks `protocol`, and restarts the other nodes: in turn, or together from a saved list.
-fn restarted_without_n3(protocol: u16, from_disk: bool) -> World {
-    let mut world = World::new(&["n1", "n2"]);
-    let newest = std::mem::replace(&mut world.max_protocol, protocol);
-    world.join("n3", 1, false);
-    world.max_protocol = newest;
-    start(&mut world);
-    world.crash("n3");
+/// The bytes of the mark with which a saved list vouches for its nodes to the previous release.
+const VOUCHING_MARK: &[u8] = b"cuov";
 
-    if from_disk {
-        let part = saved(&world).into();
-        world = World::new(&[]);
+#[test]
+fn a_node_that_is_down_hinders_no_change_whether_or_not_the_saved_list_vouches_for_it() {
+    let mut world = cluster();
+    world.crash("n3");
+    let mut marked = Vec::new();
+    saved(&world).encode(&mut marked).unwrap();
+
+    let at = marked.windows(VOUCHING_MARK.len()).position(|bytes| bytes == VOUCHING_MARK);
+    let mut unmarked = marked.clone();
+    unmarked[at.expect("a rollback needs the mark")] ^= 1;
+
+    for bytes in [marked, unmarked] {
+        let part = SavedPart::decode(&bytes).unwrap().into();
+        let mut world = World::new(&[]);
         world.join("n1", 2, true);
         world.request("n1", Request::Restore { hub: hub_id(), part });
         world.join("n2", 2, false);
         world.run_for(120_000);
-        return world;
-    }
 
-    for name in ["n1", "n2"] {
-        world.crash(name);
-        world.join(name, 2, false);
-        world.run_for(40_000);
-    }
-
-    world
-}
-
-#[test]
-fn an_absent_node_of_this_build_needs_no_upgrade() {
-    for from_disk in [false, true] {
-        let mut world = restarted_without_n3(process_hub_core::wire::PROTOCOL, from_disk);
         assert!(world.hubs["n2"].remembered_nodes().any(|name| *name == node("n3")));
-        assert_eq!(world.hubs["n2"].older_nodes().count(), 0);
-        assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
-    }
-}
-
-#[test]
-fn an_absent_older_node_is_named_after_all_others_have_restarted() {
-    for from_disk in [false, true] {
-        let mut world = restarted_without_n3(6, from_disk);
-        assert_eq!(change(&mut world, "n2", remove("tag")), Err(MetadataError::OlderRelease(vec![node("n3")])));
-        world.join("n3", 2, false);
         assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
     }
 }
@@ -366,7 +325,7 @@ fn each_node_reports_a_new_value_once() {
 
 #[test]
 fn a_leaving_node_changes_a_child_until_the_child_has_moved() {
-    let mut world = World::with(&NODES, config(&[("migration", "hot")]));
+    let mut world = World::with(&NODES, config(&[("migration", "hot:handover=false")]));
     start(&mut world);
     let host = NODES.into_iter().find(|name| world.count(name) == 1).unwrap();
     world.held_links.extend(NODES.map(|to| direction(host, to)));

@@ -1,6 +1,6 @@
 //! Requests whose results depend on messages that overtake each other.
 
-use crate::world::build::{balanced, children, direction, start};
+use crate::world::build::{balanced, children, direction, start, without_handover};
 use crate::world::{World, hub_id, node};
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::driver::{Reply, Request};
@@ -64,7 +64,7 @@ fn stop_does_not_confirm_restarted_child() {
 #[test]
 fn rejected_call_does_not_bounce() {
     let redundancy = balanced().redundancy;
-    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { redundancy, ..HubConfig::new(hub_id()) });
+    let mut world = World::with(&["n1", "n2", "n3"], HubConfig { redundancy, ..without_handover() });
     world.start_ok("n1", 20);
     let elsewhere = |child: &ChildSpec| !world.live.contains_key(&(child.id.clone(), node("n1")));
     let child = children(20).into_iter().find(elsewhere).expect("one of them").id;

@@ -12,6 +12,7 @@ use process_hub_core::request::{
 };
 use process_hub_core::spec::Restart;
 
+use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};
 
 /// A child id that is owned by the node `at`.
@@ -90,11 +91,7 @@ fn stop_reports_lost_node_of_earlier_copy() {
 
 #[test]
 fn new_start_resets_restart_backoff() {
-    let config = HubConfig {
-        max_restarts: 1,
-        restart_window: Duration::from_secs(60),
-        ..HubConfig::new(hub_id())
-    };
+    let config = HubConfig { max_restarts: 1, restart_window: Duration::from_secs(60), ..without_handover() };
     let mut world = World::with(&["n1", "n2"], config);
     let child = child_owned_by(&world, "n2");
     world.request("n1", start(&child, true));

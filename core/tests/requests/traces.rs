@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, QueuedMessage, Request, Trace, TraceContext};
+use process_hub_core::driver::{ChildEvent, Effect, Queued, Request, SendOptions, Trace, TraceContext};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::{HubInput, HubMessage, WireTrace};
 use process_hub_core::request::Target;
 
 use crate::migration::steps::{Moving, hot};
-use crate::world::{World, hub_id, id};
+use crate::world::{hub_id, id};
 
 const HEADER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
@@ -20,14 +20,10 @@ fn trace(name: &str) -> Trace {
 
 fn call(payload: &'static str, trace: Trace) -> HubInput {
     let to = Target::Child(id("c"));
-    let request = Request::TracedCall {
-        hub: hub_id(),
-        to,
-        payload: payload.into(),
-        timeout: Duration::from_secs(30),
-        trace,
-    };
+    let mut options = SendOptions::call(Duration::from_secs(30));
+    options.trace = Some(trace);
 
+    let request = Request::Send { hub: hub_id(), to, payload: payload.into(), options };
     HubInput::Request { id: RequestId(1_000 + payload.len() as u64), request }
 }
 
@@ -63,7 +59,11 @@ fn traces_outlast_a_handover_and_its_failure() {
         moving.call(&to, "plain");
 
         let moves = state.is_ok();
-        moving.old(ChildEvent::state(1, state, vec![QueuedMessage::new(None, "cast".into(), Some(trace("a=3")))]));
+        moving.old(ChildEvent::State {
+            attempt: 1,
+            state,
+            queued: vec![Queued::new(None, "cast".into(), Some(trace("a=3")))],
+        });
         if moves {
             moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
         }
@@ -79,20 +79,6 @@ fn only_a_context_changes_the_message() {
     assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::Call { .. }))));
     moving.input(&to, call("traced", trace("")));
     assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::TracedCall { .. }))));
-}
-
-#[test]
-fn older_members_get_plain_calls() {
-    let mut world = World::new(&["n1"]);
-    world.max_protocol = 3;
-    world.join("n2", 1, false);
-    world.start_ok("n1", 16);
-
-    let child = world.live.keys().find(|(_, node)| node.as_str() == "n2").unwrap().0.clone();
-    let request =
-        Request::TracedCast { hub: hub_id(), to: Target::Child(child), payload: "x".into(), trace: trace("") };
-    world.input("n1", HubInput::Request { id: RequestId(1_000), request });
-    assert!(world.wires.iter().any(|(.., body)| matches!(body, HubMessage::Call { .. })), "{:?}", world.wires);
 }
 
 #[test]

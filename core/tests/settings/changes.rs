@@ -107,7 +107,7 @@ fn set_changes_all_nodes_without_restarts() {
         ("migration", "hot:handover"),
         ("partition", "majority:3"),
         ("lease", "1500ms"),
-        ("partition", "static:2"),
+        ("partition", "static:2:startup_confirm=false"),
         ("synchronization", "gossip"),
         ("distribution", "load-balancer"),
         ("migration", "autonomous"),
@@ -144,8 +144,10 @@ fn sync_interval_survives_strategy_change() {
 #[test]
 fn the_hook_names_both_values() {
     let mut world = running(config(&[]));
-    set(&mut world, "n1", "migration", "hot").unwrap();
-    let changed = HookEvent::SettingsChanged { fields: vec![("migration".into(), "cold".into(), "hot".into())] };
+    set(&mut world, "n1", "migration", "hot:handover=false").unwrap();
+    let changed = HookEvent::SettingsChanged {
+        fields: vec![("migration".into(), "cold:handover=false".into(), "hot:handover=false".into())],
+    };
     assert_eq!(world.hooks_on("n2", |event| event.kind() == HookKind::SettingsChanged), [changed]);
 }
 
@@ -191,15 +193,19 @@ fn unsuitable_quorum_is_rejected() {
     let mut world = running(config(&[]));
     for (value, why) in [
         ("majority:7", Hindrance::NoQuorum { members: 3, needed: Some(4) }),
-        ("static:4", Hindrance::NoQuorum { members: 3, needed: Some(4) }),
-        ("static:1", Hindrance::TooManyNames { names: 3, most: 1 }),
+        ("static:4:startup_confirm=false", Hindrance::NoQuorum { members: 3, needed: Some(4) }),
+        ("static:1:startup_confirm=false", Hindrance::TooManyNames { names: 3, most: 1 }),
     ] {
         assert_eq!(set(&mut world, "n1", "partition", value), Err(SteerError::Hindered(why)));
     }
     world.loses = Some(|_, to, body| to.as_str() == "n4" && !matches!(body, HubMessage::Hello(_)));
     world.join("n4", 1, false);
     let why = Hindrance::TooManyNames { names: 4, most: 3 };
-    assert_eq!(set(&mut world, "n1", "partition", "static:2"), Err(SteerError::Hindered(why)), "n4 is joining");
+    assert_eq!(
+        set(&mut world, "n1", "partition", "static:2:startup_confirm=false"),
+        Err(SteerError::Hindered(why)),
+        "n4 is joining"
+    );
     world.crash("n4");
     world.loses = None;
 
@@ -209,7 +215,7 @@ fn unsuitable_quorum_is_rejected() {
     world.run_for(12_000);
     world.crash("n4");
     let why = Hindrance::TooManyNames { names: 4, most: 3 };
-    assert_eq!(set(&mut world, "n1", "partition", "static:2"), Err(SteerError::Hindered(why)));
+    assert_eq!(set(&mut world, "n1", "partition", "static:2:startup_confirm=false"), Err(SteerError::Hindered(why)));
 }
 
 #[test]
@@ -218,7 +224,7 @@ fn invalid_set_suggests_a_remedy() {
     for (name, value, words) in [
         ("max_restarts", "5", "restart the nodes with it"),
         ("lease", "5s", "restart the nodes with it"),
-        ("migration", "hot:retention=1s", "set `hot`"),
+        ("migration", "hot:handover=false:retention=1s", "set `hot:handover=false`"),
         ("migration", "warm", "use one of cold, hot, autonomous"),
         ("redundancy", "replication:2", "handover moves the state of one copy"),
         ("colour", "red", "there is no such option"),
@@ -240,7 +246,7 @@ fn invalid_set_suggests_a_remedy() {
 #[test]
 fn isolated_node_does_not_impose_settings() {
     let old = config(&[]);
-    let new = config(&[("migration", "hot")]);
+    let new = config(&[("migration", "hot:handover=false")]);
     let mut world = running(old.clone());
     restart(&mut world, "n1", &new);
     assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::OtherWishes(vec![node("n2"), node("n3")])));
@@ -257,7 +263,8 @@ fn isolated_node_does_not_impose_settings() {
 
 #[test]
 fn lone_starter_adopts_cluster_settings() {
-    for (ours, theirs) in [("cold", "hot"), ("hot", "cold")] {
+    for (ours, theirs) in [("cold:handover=false", "hot:handover=false"), ("hot:handover=false", "cold:handover=false")]
+    {
         let mut world = running(config(&[("migration", ours)]));
         world.config = config(&[("migration", theirs)]);
         world.cut.extend(
@@ -281,8 +288,8 @@ fn lone_starter_adopts_cluster_settings() {
 fn misconfigured_node_yields_at_startup() {
     for (name, right, wrong) in [
         ("partition", "majority:3", "majority:7"),
-        ("partition", "majority:3", "static:1"),
-        ("migration", "cold", "hot"),
+        ("partition", "majority:3", "static:1:startup_confirm=false"),
+        ("migration", "cold:handover=false", "hot:handover=false"),
     ] {
         for odd in NODES {
             let mut world = World::new(&[]);
@@ -297,39 +304,13 @@ fn misconfigured_node_yields_at_startup() {
 }
 
 #[test]
-fn change_waits_for_lost_older_member() {
-    let old = config(&[]);
-    let new = config(&[("migration", "hot")]);
-    let mut world = running(old.clone());
-    world
-        .hubs
-        .entry(node("n3"))
-        .and_modify(|hub| *hub = hub.clone().with_max_protocol(2));
-
-    for name in ["n1", "n2"] {
-        restart(&mut world, name, &new);
-    }
-    world.partition(&["n3"], &["n1", "n2"]);
-    world.run_for(10_000);
-    assert_eq!(world.hubs["n1"].settings().hindrance, Some(Hindrance::MembersLost(vec![node("n3")])));
-
-    world.heal();
-    world.run_for(2_000);
-    assert_effective(&world, &old);
-
-    world.assert_converged(COUNT);
-    restart(&mut world, "n3", &new);
-    assert_effective(&world, &new);
-}
-
-#[test]
 fn earlier_set_keeps_lone_starters_other_wish() {
     let mut world = running(config(&[]));
-    set(&mut world, "n1", "migration", "hot").unwrap();
+    set(&mut world, "n1", "migration", "hot:handover=false").unwrap();
     world.config = config(&[("migration", "autonomous")]);
     world.join("n4", 1, true);
     world.run_for(2_000);
-    assert_effective(&world, &config(&[("migration", "hot")]));
+    assert_effective(&world, &config(&[("migration", "hot:handover=false")]));
     assert_eq!(world.hubs["n4"].wish().migration, Migration::Autonomous);
 }
 
@@ -361,14 +342,14 @@ fn custom_strategy_rolls_in_and_is_replaced() {
     world.join("n4", 1, false);
     world.run_for(20_000);
     assert_eq!(world.hubs["n4"].readiness(), Err(NotReady::ConfigMismatch));
-    set(&mut world, "n1", "migration", "cold").unwrap();
+    set(&mut world, "n1", "migration", "cold:handover=false").unwrap();
     world.run_for(2_000);
     assert_effective(&world, &plain);
     assert!(
         world
             .hubs
             .values()
-            .all(|hub| hub.mismatches().is_empty() && hub.wish().migration == Migration::cold_swap())
+            .all(|hub| hub.mismatches().is_empty() && hub.wish().migration == Migration::cold_swap().without_handover())
     );
     world.assert_converged(COUNT);
 }
@@ -376,7 +357,7 @@ fn custom_strategy_rolls_in_and_is_replaced() {
 #[test]
 fn disabling_handover_completes_pending_moves() {
     for from in ["cold:handover", "hot:handover"] {
-        for to in ["cold", "hot", "autonomous"] {
+        for to in ["cold:handover=false", "hot:handover=false", "autonomous"] {
             let mut world = running(config(&[("migration", from)]));
             world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { .. }));
             world.join("n4", 1, false);

@@ -37,7 +37,7 @@ fn with_stale_pins(migration: &str) -> World {
 
 #[test]
 fn children_are_mapped_to_where_they_run() {
-    for migration in ["cold", "autonomous"] {
+    for migration in ["cold:handover=false", "autonomous"] {
         for mut world in [running(config(&[("migration", migration)])), with_stale_pins(migration)] {
             let before = world.live.clone();
             set(&mut world, "n2", "distribution", "guided").unwrap();
@@ -51,7 +51,7 @@ fn children_are_mapped_to_where_they_run() {
 
 #[test]
 fn stale_pin_is_replaced_by_new_home() {
-    let mut world = with_stale_pins("cold");
+    let mut world = with_stale_pins("cold:handover=false");
     let before = world.live.clone();
 
     // Hold these links back, so that no view completes under `guided` before n5 has joined.
@@ -70,7 +70,7 @@ fn stale_pin_is_replaced_by_new_home() {
 
 #[test]
 fn stale_pin_is_replaced_via_joiner() {
-    let mut world = with_stale_pins("cold");
+    let mut world = with_stale_pins("cold:handover=false");
     let before = world.live.clone();
     world.loses = Some(|_, to, body| to.as_str() == "n5" && !matches!(body, HubMessage::Hello(_)));
     world.join("n5", 1, false);
@@ -87,7 +87,7 @@ fn stale_pin_is_replaced_via_joiner() {
 #[test]
 fn guided_rollout_waits_for_last_node() {
     let worlds = [
-        (with_stale_pins("cold"), 1),
+        (with_stale_pins("cold:handover=false"), 1),
         (running(config(&[("distribution", "load-balancer")])), 1),
         (running(config(&[("redundancy", "replication:3")])), 3),
     ];
@@ -135,7 +135,7 @@ fn partitioned_node_pins_nothing_to_itself() {
 
 #[test]
 fn stale_pin_is_replaced_after_a_restart_of_all() {
-    let mut world = with_stale_pins("cold");
+    let mut world = with_stale_pins("cold:handover=false");
     let mut saving = world.hubs["n1"].begin_saving();
     let part = Box::new(world.hubs["n1"].save_part(&mut saving).unwrap());
     for name in ["n1", "n2", "n3"] {
@@ -161,7 +161,7 @@ fn stale_pin_is_replaced_after_a_restart_of_all() {
 
 #[test]
 fn stale_pin_is_replaced_if_its_stand_in_is_lost() {
-    let mut world = with_stale_pins("cold");
+    let mut world = with_stale_pins("cold:handover=false");
     assert!(world.count("n3") > 0);
 
     world.held_links.insert(direction("n2", "n3"));

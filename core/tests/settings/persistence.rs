@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::Reply;
 use process_hub_core::internals::HubInput;
-use process_hub_core::steering::{Hindrance, Steer, SteerError, Steered};
+use process_hub_core::steering::{Steer, SteerError, Steered};
 
 use super::changes::{COUNT, NODES, assert_effective, assert_states_are_kept, restart, running, set};
 use crate::world::build::{config, steer};
@@ -72,8 +72,24 @@ fn an_order_outlasts_rolls_without_disks() {
 
     let settings = world.hubs["n3"].settings();
     assert_eq!(settings.ordered, [HOT.0, GOSSIP.0]);
-    assert_eq!(settings.overridden["n1"], [(HOT.0.into(), "cold".into()), (GOSSIP.0.into(), "pubsub".into())]);
+    assert_eq!(
+        settings.overridden["n1"],
+        [(HOT.0.into(), "cold:handover=false".into()), (GOSSIP.0.into(), "pubsub".into())]
+    );
     assert!(!settings.is_saved && settings.waiting.is_empty());
+}
+
+#[test]
+fn an_order_never_turns_handover_off_as_a_side_effect() {
+    let mut world = running(config(&[("migration", "cold")]));
+    let error = set(&mut world, "n1", "redundancy", "replication:2").unwrap_err().to_string();
+    assert!(error.contains("first set migration=cold:handover=false"), "{error}");
+
+    set(&mut world, "n1", "migration", "cold:handover=false").unwrap();
+    set(&mut world, "n1", "redundancy", "replication:2").unwrap();
+    set(&mut world, "n1", "migration", "hot").unwrap();
+    assert_effective(&world, &config(&[("migration", "hot:handover=false"), ("redundancy", "replication:2")]));
+    assert!(set(&mut world, "n1", HOT.0, HOT.1).is_err());
 }
 
 #[test]
@@ -94,7 +110,7 @@ fn a_changed_configuration_ends_an_order() {
 #[test]
 fn a_withdrawn_order_returns_to_the_configuration() {
     let mut world = running(config(&[("migration", "hot:handover")]));
-    set(&mut world, "n1", "migration", "cold").unwrap();
+    set(&mut world, "n1", "migration", "cold:handover=false").unwrap();
     set(&mut world, "n1", "redundancy", "replication:2").unwrap();
 
     for (name, words) in [("migration", "withdraw that order first"), ("colour", "not a shared setting")] {
@@ -112,15 +128,6 @@ fn a_withdrawn_order_returns_to_the_configuration() {
             .values()
             .all(|hub| hub.settings().ordered.is_empty() && hub.settings().overridden.is_empty())
     );
-}
-
-#[test]
-fn an_order_cannot_be_withdrawn_beside_an_older_release() {
-    let mut world = running(config(&[]));
-    world.max_protocol = 3;
-    restart(&mut world, "n3", &config(&[]));
-    set(&mut world, "n3", HOT.0, HOT.1).unwrap();
-    assert_eq!(unset(&mut world, HOT.0), Err(SteerError::Hindered(Hindrance::OlderRelease(vec![node("n3")]))));
 }
 
 #[test]

@@ -3,15 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub_core::Hub;
 use process_hub_core::config::HubConfig;
-use process_hub_core::driver::{Effect, Effects, Packet};
-use process_hub_core::hook::{HookEvent, HookKind};
-use process_hub_core::id::NodeId;
-use process_hub_core::internals::{HubInput, HubMessage, Message};
+use process_hub_core::hook::HookKind;
+use process_hub_core::internals::HubInput;
 
+use crate::world::World;
 use crate::world::build::config;
-use crate::world::{World, node};
 
 /// Joins a node configured with `other` to a hub configured with `one`. Returns the names of the joiner's settings that
 /// are pending instead of in effect.
@@ -58,8 +55,8 @@ fn local_settings_may_differ() {
         (("synchronization", "gossip"), ("synchronization", "gossip:sync_interval=1s:recipients=1")),
         (("migration", "cold:handover"), ("migration", "cold:handover:state_ttl=1s:state_query_timeout=9s")),
         (
-            ("migration", "hot"),
-            ("migration", "hot:child_migration_timeout=1s:retention=1s:state_query_timeout=9s"),
+            ("migration", "hot:handover=false"),
+            ("migration", "hot:handover=false:child_migration_timeout=1s:retention=1s:state_query_timeout=9s"),
         ),
         (("redundancy", "replication:2"), ("redundancy", "replication:2:signal=all")),
         (
@@ -78,8 +75,8 @@ fn joiner_follows_hub_and_reports_pending_settings() {
         (("distribution", "consistent-hashing"), ("distribution", "load-balancer")),
         (("redundancy", "singularity"), ("redundancy", "replication:2")),
         (("redundancy", "replication:2"), ("redundancy", "replication:2:active-passive")),
-        (("migration", "cold"), ("migration", "hot")),
-        (("migration", "cold"), ("migration", "cold:handover")),
+        (("migration", "cold:handover=false"), ("migration", "hot:handover=false")),
+        (("migration", "cold:handover=false"), ("migration", "cold:handover")),
         (("synchronization", "pubsub"), ("synchronization", "gossip")),
         (("partition", "divergence"), ("partition", "dynamic:50")),
         (("partition", "dynamic:50"), ("partition", "dynamic:60")),
@@ -94,48 +91,17 @@ fn joiner_follows_hub_and_reports_pending_settings() {
 /// A node that takes over waits for the lost node's lease to expire, so both must use the same lease timings.
 #[test]
 fn under_leases_the_times_are_shared_too() {
-    let quorum = ("partition", "static:2");
+    let quorum = ("partition", "static:2:startup_confirm=false");
     for span in [("lease", "1500ms"), ("stop_timeout", "50s"), ("pause_bound", "2s"), ("clock_drift_ppm", "1")] {
         assert_eq!(waiting(&[quorum], &[quorum, span]), BTreeSet::from([span.0.to_owned()]));
     }
     assert_eq!(waiting(&[quorum], &[quorum, ("max_restarts", "1"), ("barrier_timeout", "9s")]), BTreeSet::new());
 }
 
-/// An older build compares all settings and rejects a peer that differs in any. This build must reject it in turn, so
-/// that no node relies on a peer that ignores it.
-#[test]
-fn older_build_needs_all_settings_equal() {
-    for (theirs, is_shared) in [("100", true), ("7", false)] {
-        let mut world = World::new(&["n1"]);
-        let me = process_hub_core::id::Member { node: node("n2"), boot: process_hub_core::id::Boot(1) };
-        let mut hub = Hub::new(config(&[("max_restarts", theirs)]), me.clone(), false, world.now).unwrap();
-        let mut effects = Effects::new();
-        hub.step(world.now, HubInput::MemberUp(world.member("n1").unwrap()), &mut effects);
-        world.input("n1", HubInput::MemberUp(me.clone()));
-
-        let hello = effects.into_iter().find_map(|effect| match effect {
-            Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(hello), .. }), .. } => Some(hello),
-            _ => None,
-        });
-        let mut hello = hello.unwrap();
-        hello.terms.all.truncate(HubConfig::SETTINGS.len());
-        hello.terms = hello.terms.all.into();
-        world.input("n1", HubInput::Message { from: me, body: HubMessage::Hello(hello) });
-
-        let mismatches = world.hooks_of(HookKind::ConfigMismatch);
-        let names = |(at, event): &(NodeId, HookEvent)| match event {
-            HookEvent::ConfigMismatch { fields, .. } => (at.to_string(), fields.clone()),
-            _ => (at.to_string(), Vec::new()),
-        };
-        let expected = (!is_shared).then(|| ("n1".to_owned(), vec![("max_restarts".into(), "100".into(), "7".into())]));
-        assert_eq!(mismatches.iter().map(names).collect::<Vec<_>>(), Vec::from_iter(expected));
-    }
-}
-
 /// During a rolling change of local settings, children move between old and new nodes as usual, with their states.
 #[test]
 fn rolling_local_change_loses_no_child() {
-    for way in ["cold", "hot", "cold:handover", "hot:handover"] {
+    for way in ["cold:handover=false", "hot:handover=false", "cold:handover", "hot:handover"] {
         let mut world = World::with(&["n1", "n2", "n3"], config(&[("migration", way)]));
         world.states = Some(Default::default());
         world.start_ok("n1", 50);

@@ -231,7 +231,7 @@ fn restart_intensity_fires_once_and_delays() {
 #[test]
 fn config_mismatch_hook_fires_once() {
     let mut world = World::with(&["n1"], HubConfig { migration: custom_migration(), ..HubConfig::new(hub_id()) });
-    world.config.migration = Migration::hot_swap();
+    world.config.migration = Migration::hot_swap().without_handover();
     world.config.redundancy = Redundancy::replication(3);
     world.config.max_restarts = 7;
     world.join("n2", 1, false);
@@ -246,7 +246,7 @@ fn config_mismatch_hook_fires_once() {
     };
 
     let one = ["singularity", "custom own v1"];
-    let other = ["replication:3", "hot"];
+    let other = ["replication:3", "hot:handover=false"];
     let expected = vec![
         (node("n1"), HookEvent::ConfigMismatch { node: member("n2", 1), fields: fields(one, other) }),
         (node("n2"), HookEvent::ConfigMismatch { node: member("n1", 1), fields: fields(other, one) }),

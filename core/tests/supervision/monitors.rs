@@ -15,9 +15,8 @@ use crate::world::log::warnings_during;
 use crate::world::{World, hub_id, id};
 
 /// Two nodes, with a child and its instance on `n2`.
-fn pair(max_protocol: u16) -> (World, String, Pid) {
+fn pair() -> (World, String, Pid) {
     let mut world = World::new(&["n1"]);
-    world.max_protocol = max_protocol;
     world.join("n2", 5, false);
     let started = world.start_ok("n1", 10).started;
     let (child, pids) = started.iter().find(|(_, pids)| pids[0].node.as_str() == "n2").unwrap();
@@ -44,7 +43,7 @@ fn monitors_before_and_after_an_end_get_its_reason_once() {
     use EndReason::{Failed, Finished, Idle, Moved, Stopped};
 
     for expected in [Stopped, Finished, Failed("broken".into()), Idle, Moved] {
-        let (mut world, child, pid) = pair(7);
+        let (mut world, child, pid) = pair();
         let early = ["n1", "n1", "n2"].map(|at| watch(&mut world, at, &child, &pid));
         world.run_for(3_000);
         assert_eq!(early.map(|monitor| reason(&world, monitor)), [None, None, None]);
@@ -68,7 +67,7 @@ fn monitors_before_and_after_an_end_get_its_reason_once() {
 
 #[test]
 fn instances_of_a_lost_node_are_lost_even_if_its_successor_has_their_numbers() {
-    let (mut world, child, pid) = pair(7);
+    let (mut world, child, pid) = pair();
     let early = watch(&mut world, "n1", &child, &pid);
     world.crash("n2");
     assert_eq!(reason(&world, early), Some(EndReason::Lost));
@@ -81,7 +80,7 @@ fn instances_of_a_lost_node_are_lost_even_if_its_successor_has_their_numbers() {
 
 #[test]
 fn a_node_that_has_raised_its_boot_reports_reasons() {
-    let (mut world, child, _) = pair(7);
+    let (mut world, child, _) = pair();
     world.raise("n2", 9);
     world.run_for(1_000);
 
@@ -97,7 +96,7 @@ fn a_node_that_has_raised_its_boot_reports_reasons() {
 
 #[test]
 fn a_lost_reason_is_asked_for_again() {
-    let (mut world, child, pid) = pair(7);
+    let (mut world, child, pid) = pair();
     let monitor = watch(&mut world, "n1", &child, &pid);
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Ended { .. }));
     world.stop("n1", &[&child]);
@@ -110,7 +109,7 @@ fn a_lost_reason_is_asked_for_again() {
 
 #[test]
 fn a_pid_that_overtakes_its_row_is_not_reported() {
-    let (mut world, child, _) = pair(7);
+    let (mut world, child, _) = pair();
     world.held_links.insert(direction("n2", "n1"));
     world.exit("n2", &child, ExitReason::Normal);
     world.run();
@@ -146,18 +145,8 @@ fn a_mass_stop_keeps_the_reasons_of_all_watched_instances() {
 }
 
 #[test]
-fn a_node_of_protocol_6_is_not_asked() {
-    let (mut world, child, pid) = pair(6);
-    let before = world.messages;
-    let monitor = watch(&mut world, "n1", &child, &pid);
-    assert_eq!((world.messages, reason(&world, monitor)), (before, None));
-    world.stop("n1", &[&child]);
-    assert_eq!(reason(&world, monitor), Some(EndReason::Lost));
-}
-
-#[test]
 fn cancelling_ends_one_monitor_and_closing_ends_all() {
-    let (mut world, child, pid) = pair(7);
+    let (mut world, child, pid) = pair();
     let [first, second] = [(); 2].map(|()| watch(&mut world, "n1", &child, &pid));
     world.input("n1", HubInput::Cancel(first));
     assert_eq!(
@@ -171,7 +160,7 @@ fn cancelling_ends_one_monitor_and_closing_ends_all() {
 
 #[test]
 fn an_idle_child_stays_while_it_has_a_call_or_defers_its_move() {
-    let (mut world, child, pid) = pair(7);
+    let (mut world, child, pid) = pair();
     let to = Target::Child(id(&child));
     let timeout = Duration::from_secs(1);
     let request = Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout };
@@ -216,7 +205,7 @@ fn idle_removals_cause_one_warning_in_each_partition() {
 
 #[test]
 fn a_moved_watch_passes_over_the_loss_of_an_instance_that_came_back() {
-    let (mut world, child, pid) = pair(8);
+    let (mut world, child, pid) = pair();
     let copy = |world: &World| world.hubs["n1"].registry().lookup(&id(&child)).unwrap().placements[0].clone();
     let from = WatchFrom::Mark((&copy(&world).token).into());
 
@@ -272,7 +261,7 @@ fn a_heal_disproves_the_loss_of_an_instance_that_later_moves_in_order() {
 
 #[test]
 fn watching_again_withdraws_an_answer_only_while_a_newer_instance_runs() {
-    let (mut world, child, _) = pair(8);
+    let (mut world, child, _) = pair();
     let watch = |world: &mut World, from| world.request("n1", Request::Watch { hub: hub_id(), id: id(&child), from });
     let first = watch(&mut world, WatchFrom::Now);
     world.start_duration = Duration::from_secs(10);

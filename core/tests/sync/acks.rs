@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
-use process_hub_core::internals::{HubInput, HubMessage, Prompt};
+use process_hub_core::internals::HubInput;
 use process_hub_core::request::{ChildFailure, StartOptions, StartOutcome, StopOptions};
 use process_hub_core::spec::ChildSpec;
 
@@ -115,21 +115,10 @@ fn unawaited_start_takes_four_frames() {
 }
 
 #[test]
-fn hub_with_an_older_member_or_gossip_defers_nothing() {
-    let mut mixed = World::new(&NODES[..2]);
-    mixed.max_protocol = 4;
-    mixed.join("n3", 1, false);
-    mixed.loses = Some(|_, _, body| {
-        let HubMessage::Batch { batch, .. } = body else { return false };
-        assert_eq!((&batch.prompt, batch.acks.len()), (&Prompt::All, 0));
-        false
-    });
-
-    for world in [mixed, World::with(&NODES, config(&[("synchronization", "gossip")]))] {
-        let mut world = idle(world);
-        for owner in NODES {
-            assert_eq!((frames_of_start(&mut world, owner), in_flight(&world)), (8, 0), "{owner}");
-        }
+fn hub_with_gossip_defers_nothing() {
+    let mut world = idle(World::with(&NODES, config(&[("synchronization", "gossip")])));
+    for owner in NODES {
+        assert_eq!((frames_of_start(&mut world, owner), in_flight(&world)), (8, 0), "{owner}");
     }
 }
 

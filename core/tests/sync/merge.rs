@@ -1,10 +1,9 @@
-//! Runs fuzz target bodies as property tests: registry merging, the ring, quorum rules, names and old encodings.
+//! Runs fuzz target bodies as property tests: registry merging, the ring, quorum rules and names.
 
 use fuzz_bodies::names;
 use fuzz_bodies::quorum;
 use fuzz_bodies::registry_merge;
 use fuzz_bodies::ring;
-use fuzz_bodies::upgrade;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
@@ -49,20 +48,5 @@ proptest! {
     #[test]
     fn any_name_parses_or_is_rejected(text in "\\PC{0,20}|.{0,300}|[a-z/]{1,9}/[0-9]{1,21}/[0-9]{1,21}") {
         names::run(text.as_bytes());
-    }
-
-    #[test]
-    fn spliced_messages_decode_or_fail_cleanly(bytes in proptest::collection::vec(any::<u8>(), 0..9)) {
-        upgrade::run(&bytes);
-    }
-}
-
-/// A failure here means that the protocol changed without a new encoding version. Add a version and a fixture for it.
-#[test]
-fn old_encodings_stay_readable() {
-    let all = upgrade::fixtures();
-    assert!(all.len() >= 40, "the fixtures are whole: {}", all.len());
-    for (name, version, bytes) in &all {
-        upgrade::check(name, *version, bytes);
     }
 }

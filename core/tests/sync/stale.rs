@@ -52,7 +52,7 @@ fn heal_slowly(world: &mut World) {
 
 #[test]
 fn supervisor_restarts_no_stopped_child_after_a_heal() {
-    for migration in ["cold", "autonomous"] {
+    for migration in ["cold:handover=false", "autonomous"] {
         let (mut world, own) = cluster(("migration", migration));
         cut_off_n1(&mut world);
         let all: Vec<ChildId> = (0..COUNT).map(|at| id(format!("c{at}"))).collect();
@@ -139,7 +139,7 @@ fn stop_is_not_answered_while_a_lost_node_may_restart_the_child() {
 
 #[test]
 fn joiner_that_answers_no_comparison_delays_no_takeover() {
-    let (mut world, _) = cluster(("migration", "cold"));
+    let (mut world, _) = cluster(("migration", "cold:handover=false"));
     world.loses = Some(|from, _, body| *from == node("n4") && !matches!(body, HubMessage::Hello(_)));
     world.join("n4", 1, false);
     world.crash("n3");
@@ -148,7 +148,7 @@ fn joiner_that_answers_no_comparison_delays_no_takeover() {
 
 #[test]
 fn silent_member_with_a_gap_delays_a_takeover_only_until_it_is_dropped() {
-    let (mut world, _) = cluster(("migration", "cold"));
+    let (mut world, _) = cluster(("migration", "cold:handover=false"));
     cut_off_n1(&mut world);
     world.loses = Some(|from, _, body| *from == node("n1") && matches!(body, HubMessage::Same { .. }));
     world.heal();

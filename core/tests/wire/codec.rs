@@ -358,12 +358,11 @@ fn hello_terms_keep_their_wire_names() {
         ("settings version", "4"),
         ("settings seen", "5"),
         ("settings ordered", "partition"),
-        ("protocol", "3"),
+        ("protocol", "9"),
         ("lone instances", "6"),
     ];
     let field = |name: &str, value: &str| vec![(name.into(), value.into())];
     let terms = WireTerms {
-        has_older_nodes: false,
         all: field("lease", "3s"),
         shared: field("partition", "divergence"),
         wished: field("partition", "majority:3"),
@@ -375,11 +374,18 @@ fn hello_terms_keep_their_wire_names() {
         ordered: Some("partition".into()),
         orders: field("migration", "cold"),
         overridden: field("migration", "cold"),
-        protocol: Some(3),
+        protocol: Some(9),
         lone: 6,
     };
     let format = bincode::config::standard();
     let bytes = bincode::serde::encode_to_vec(&list[..], format).unwrap();
     assert_eq!(bincode::serde::encode_to_vec(&terms, format).unwrap(), bytes);
     assert_eq!(bincode::serde::decode_from_slice::<WireTerms, _>(&bytes, format).unwrap().0, terms);
+}
+
+#[test]
+fn a_hellos_field_on_older_nodes_is_no_setting() {
+    use process_hub_core::internals::WireTerms;
+
+    assert_eq!(WireTerms::from(vec![("older nodes".into(), "1".into())]), WireTerms::default());
 }

@@ -108,7 +108,7 @@ fn shared_cookie_authenticates_both_sides() {
 
 #[test]
 fn the_handshakes_bytes_never_change() {
-    // Every message contains the version range, so use the range of the release that first wrote the golden file.
+    // Every message contains the version range, so use the range that the golden file has.
     let mut pair = Pair::new(config("n1").versions(2..=2), config("n2").versions(2..=2));
     pair.run().0.unwrap();
 

@@ -33,9 +33,14 @@ pub(crate) fn balanced() -> HubConfig {
     HubConfig { redundancy, distribution, ..HubConfig::new(hub_id()) }
 }
 
-/// The default configuration with `settings` applied.
+/// The default configuration without handover, so that a test need not provide the states of moving children.
+pub(crate) fn without_handover() -> HubConfig {
+    HubConfig { migration: Migration::cold_swap().without_handover(), ..HubConfig::new(hub_id()) }
+}
+
+/// [`without_handover`] with `settings` applied.
 pub(crate) fn config(settings: &[(&str, &str)]) -> HubConfig {
-    let mut config = HubConfig::new(hub_id());
+    let mut config = without_handover();
     for (field, value) in settings {
         config.set(field, value).unwrap();
     }
@@ -53,7 +58,7 @@ pub(crate) fn custom_migration() -> Migration {
         }
 
         fn way(&self, _: &ChildSpec) -> Migration {
-            Migration::cold_swap()
+            Migration::cold_swap().without_handover()
         }
     }
 

@@ -21,7 +21,7 @@ use process_hub_core::request::{
 };
 use process_hub_core::saved::SavedState;
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ExitReason, Hub, StateUse, Time, wire};
+use process_hub_core::{ExitReason, Hub, StateUse, Time};
 use smol_str::SmolStr;
 
 pub(crate) struct World {
@@ -75,9 +75,7 @@ pub(crate) struct World {
     /// The role changes that the hubs emitted, in order.
     pub(crate) roles: Vec<(ChildId, NodeId, Role)>,
     pub(crate) config: HubConfig,
-    /// The highest protocol version of the nodes that join from now on.
-    pub(crate) max_protocol: u16,
-    /// The other options of nodes that join from now on.
+    /// The options of nodes that join from now on.
     pub(crate) options: process_hub_core::config::HubOptions,
     /// The state of each live instance. If `None`, the world does not answer `TakeState` and `GiveState`.
     pub(crate) states: Option<BTreeMap<(ChildId, NodeId), Bytes>>,
@@ -123,7 +121,7 @@ fn is_anti_entropy(body: &HubMessage) -> bool {
 
 impl World {
     pub(crate) fn new(names: &[&str]) -> World {
-        Self::with(names, HubConfig::new(hub_id()))
+        Self::with(names, build::without_handover())
     }
 
     pub(crate) fn with(names: &[&str], config: HubConfig) -> World {
@@ -158,7 +156,6 @@ impl World {
             hooks: Vec::new(),
             roles: Vec::new(),
             config,
-            max_protocol: wire::PROTOCOL,
             options: Default::default(),
             states: None,
             received_states: BTreeMap::new(),
@@ -192,7 +189,6 @@ impl World {
         let mut hub = hub.unwrap();
         hub.set_options(self.options.clone());
 
-        let hub = hub.with_max_protocol(self.max_protocol);
         let others: Vec<Member> = self.hubs.keys().filter_map(|other| self.member(other.as_str())).collect();
         self.joined.insert(me.node.clone(), me.clone());
         self.hubs.insert(me.node.clone(), hub);
@@ -253,6 +249,7 @@ impl World {
                 return unless(fails, "broken", Bytes::new());
             }
             Effect::Stop { id, .. } if !self.hangs.contains(&id) => return Some(Ok(Bytes::new())),
+            Effect::BeginServing { .. } => return Some(Ok(Bytes::new())),
             Effect::Deliver { payload, .. } => return Some(Ok(payload)),
             Effect::TakeState { id, .. } => {
                 return unless(self.failing_snapshots.contains(&id), "never", self.states.as_ref()?[&(id, at)].clone());

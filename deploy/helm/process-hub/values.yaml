@@ -36,11 +36,10 @@ extraArgs: []
 
 # The cluster's name. Do not change it once the cluster runs.
 cluster: default
-# The text of the node's --config file. Changing it restarts the pods one by one. Without `handover`, children
-# lose their states when they move.
+# The text of the node's --config file. Changing it restarts the pods one by one.
 config: |
   [hub]
-  migration = "cold:handover"
+  migration = "cold"
 # The text of a manifest for --children.
 children: ""
 
@@ -75,6 +74,7 @@ persistence:
   storageClass: ""
 
 # The store of durable children: its URL, or a Secret with the key `url`. S3 takes its credentials from `envFrom`.
+# A new `url` restarts the pods, except under a tool that only renders charts.
 store:
   url: ""
   existingSecret: ""

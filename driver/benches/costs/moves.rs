@@ -70,7 +70,7 @@ async fn move_with(sort: &str, count: usize) {
         let mut options = options(name, &["n1"]);
         options.mailbox_capacity = if sort == "waiting senders" { 16 } else { 2 * count + 16 };
         let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
-        let hub = node.hub(HubConfig { migration: Migration::hot_swap().with_handover(), ..config() });
+        let hub = node.hub(HubConfig { migration: Migration::hot_swap(), ..config() });
         let hub = hub.resource(go.clone()).child::<Porter>().start().await.unwrap();
         nodes.push((node, hub));
     }

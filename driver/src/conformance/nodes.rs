@@ -68,7 +68,7 @@ async fn run_workload<T: Transport>(
     let mut config = HubConfig::new(HubId::new("conformance")?);
 
     // A slow machine must not split the cluster.
-    config.migration = Migration::hot_swap().with_handover();
+    config.migration = Migration::hot_swap();
     config.barrier_timeout = DUTY_TIMEOUT;
 
     let mut hubs = Vec::new();

@@ -21,7 +21,7 @@ pub(crate) struct Cast<C: Child>(pub(crate) C::Message);
 
 impl<C: Child> AnyCast for Cast<C> {
     fn encode(self: Box<Self>) -> Result<Bytes, CodecError> {
-        codec::encode(&self.0, C::ENCODING)
+        codec::encode_message::<C>(&self.0)
     }
 }
 

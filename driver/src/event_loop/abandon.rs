@@ -31,7 +31,7 @@ impl Driver {
     pub(super) fn abandon(&mut self, now: Time, hub: HubId) {
         for remains in self.children.kill_for_account(&self.node, &hub) {
             let sequence = remains.sequence;
-            let event = ChildEvent::unhandled(remains.unhandled);
+            let event = ChildEvent::Unhandled { queued: remains.unhandled };
             self.follow_ups.push_back(Input::Child { hub: hub.clone(), sequence, event });
         }
 

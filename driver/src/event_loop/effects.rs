@@ -163,6 +163,7 @@ impl Driver {
         let leave_by = self.node.leave_deadline(&hub).map(share);
         self.children
             .freeze(&hub, sequence, Freeze { attempt, until: now + timeout, timeout, leave_by });
+        self.hurry_instance(&hub, sequence);
 
         // The last snapshot of a locked hub gets no more time, so a report would only mislead the task.
         if self.node.hub(&hub).is_some_and(|core| !core.is_locked()) {
@@ -194,6 +195,7 @@ impl Driver {
         }
 
         self.children.stop(&hub, id, sequence, why, now, deadline);
+        self.hurry_instance(&hub, sequence);
     }
 
     fn deliver(&mut self, hub: HubId, id: &ChildId, sequence: u64, envelope: Envelope) {
@@ -432,6 +434,7 @@ impl Driver {
 
         match (self.callers.remove(&id), reply) {
             // It is no error if the caller has stopped waiting, so failed sends are ignored.
+            (Some(Caller::Message(answer)), reply) => self.answer_message(id, answer, reply),
             (Some(Caller::Handle(answer)), reply @ (Reply::Call(_) | Reply::Cast(_))) => {
                 self.children.wakeups.reply(answer, reply);
             }

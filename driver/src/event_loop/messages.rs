@@ -8,8 +8,11 @@ use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::monitor::{MonitorError, WatchFrom};
 use tokio::sync::oneshot;
 
+use crate::error::CallError;
+use crate::event_loop::callback_waits::CallbackWait;
 use crate::event_loop::{Caller, Driver};
-use crate::shared::{AwaitedEnd, MailboxCheck, OpenedWatch};
+use crate::instance::current::CurrentInstance;
+use crate::shared::{AwaitedEnd, OpenedWatch};
 
 impl Driver {
     pub(super) fn send_to_child(
@@ -17,20 +20,9 @@ impl Driver {
         now: Time,
         sent_at: Time,
         mut request: Request,
-        mailbox_check: Option<MailboxCheck>,
-        answer: oneshot::Sender<Reply>,
+        sender: Option<CurrentInstance>,
+        answer: oneshot::Sender<Result<Reply, CallError>>,
     ) {
-        if let Some(MailboxCheck { sender, refused }) = mailbox_check {
-            match self.children.intercept_self_send(&self.node, &mut request, sender) {
-                Some(Ok(())) => return drop(answer.send(Reply::Cast(Ok(())))),
-                Some(Err(refusal)) => return drop(refused.send(refusal)),
-                None => {}
-            }
-            if let Request::Send { options, .. } = &mut request {
-                options.mark_from_callback();
-            }
-        }
-
         // A caller's timeout began when it sent the command. Timers count whole milliseconds.
         if let Request::Send { options, .. } = &mut request
             && (options.is_call || options.waits_for_room)
@@ -39,7 +31,42 @@ impl Driver {
             options.timeout = options.timeout.saturating_sub(waited);
         }
 
-        self.request(now, request, Caller::Handle(answer));
+        match sender {
+            Some(sender) => self.send_from_callback(now, request, sender, answer),
+            None => self.request(now, request, Caller::Message(answer)),
+        }
+    }
+
+    fn send_from_callback(
+        &mut self,
+        now: Time,
+        mut request: Request,
+        sender: CurrentInstance,
+        answer: oneshot::Sender<Result<Reply, CallError>>,
+    ) {
+        let asks_for_room = matches!(&request, Request::Send { options, .. } if options.waits_for_room);
+        if let Some(outcome) = self.children.intercept_self_send(&self.node, &mut request, sender) {
+            return drop(answer.send(outcome.map(|()| Reply::Cast(Ok(())))));
+        }
+
+        // `Self::request` assigns this id next.
+        let id = RequestId(self.next_request);
+        if let Request::Send { hub, options, .. } = &mut request {
+            options.mark_from_callback();
+            if asks_for_room {
+                // A cast to the sender's own instance has lost its right to wait.
+                let is_last_attempt = !options.waits_for_room;
+                self.callback_waits
+                    .insert(id, CallbackWait { sender, hub: hub.clone(), is_last_attempt });
+            }
+        }
+        self.request(now, request, Caller::Message(answer));
+
+        if self.children.is_hurried(sender)
+            && let Some(input) = self.callback_waits.hurry(id)
+        {
+            self.handle(now, input);
+        }
     }
 
     pub(super) fn monitor(&mut self, now: Time, hub: HubId, id: ChildId, pid: Pid) -> Result<AwaitedEnd, MonitorError> {

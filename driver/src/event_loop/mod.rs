@@ -16,6 +16,7 @@
 //! | `effects` | applies the effects of a step, and mirrors the registry into the read view |
 //! | `metadata` | mirrors changes of metadata |
 //! | `messages` | passes the handles' messages, monitors and watches to the core |
+//! | `callback_waits` | ends a callback's wait for room when its instance must move or stop |
 //! | `cancel` | cancels the get-or-starts whose callers are gone |
 //! | `abandon` | gives the core the facts for the account of a leave, and ends the instances at its deadline |
 //! | `handlers` | connects the core with the hook handlers that it waits for |
@@ -26,6 +27,7 @@
 //! | `reporting/` | logs, metrics and findings |
 
 mod abandon;
+mod callback_waits;
 mod cancel;
 mod children;
 mod disk;
@@ -47,13 +49,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, limits};
-use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effects, Input, QueuedMessage, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effects, Input, Queued, Reply, Request};
 use process_hub_core::id::{Addr, HubId, RequestId};
-use process_hub_core::wire::INTERVALS_SINCE;
 use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::OpenHubError;
+use crate::error::{CallError, OpenHubError};
+use crate::event_loop::callback_waits::CallbackWaits;
 use crate::event_loop::children::start_cause::UnseenChildren;
 use crate::event_loop::children::{Abandoned, Children};
 use crate::event_loop::disk::persisting::Persister;
@@ -72,7 +74,6 @@ use crate::event_loop::reporting::missing_peers::MissingPeers;
 use crate::event_loop::reporting::quorum::QuorumMonitor;
 use crate::event_loop::reporting::settings::SettingsMonitor;
 use crate::event_loop::step::CallCaches;
-use crate::instance::timers::moving::interval_count;
 use crate::instance::yield_now;
 use crate::record::Recorder;
 use crate::saved::WriteResult;
@@ -108,6 +109,7 @@ struct Driver {
     listen_guard: Option<ListenGuard>,
     accepted_links: mpsc::UnboundedReceiver<Opened>,
     callers: IdMap<RequestId, Caller>,
+    callback_waits: CallbackWaits,
     journal: Journal,
     #[cfg(feature = "metrics")]
     meter: Meter,
@@ -150,6 +152,7 @@ struct Driver {
 /// The receiver of a reply from the core.
 enum Caller {
     Handle(oneshot::Sender<Reply>),
+    Message(oneshot::Sender<Result<Reply, CallError>>),
     Explain(HubId, oneshot::Sender<Reply>),
     GetOrStart(HubId, oneshot::Sender<Reply>),
     Open(Hub, oneshot::Sender<Result<(), OpenHubError>>),
@@ -194,6 +197,7 @@ impl Driver {
             accepted_links,
             shared,
             callers: IdMap::default(),
+            callback_waits: CallbackWaits::default(),
             next_request: 0,
             effects: Effects::new(),
             follow_ups: VecDeque::new(),
@@ -432,9 +436,6 @@ impl Driver {
         self.report_cut_off(now);
         self.run_follow_ups(now);
         self.return_unhandled(now, &hub, sequence, unhandled);
-        if let ChildEvent::Belongings { belongings, .. } = &event {
-            self.count_unsupported_intervals(now, &hub, sequence, belongings);
-        }
         if Journal::needs_event(&event)
             && let Some(core) = self.node.hub(&hub)
         {
@@ -443,22 +444,10 @@ impl Driver {
         self.handle(now, Input::Child { hub, sequence, event });
     }
 
-    /// Counts the intervals of a snapshot that goes to an older node, which drops them silently.
-    fn count_unsupported_intervals(&mut self, now: Time, hub: &HubId, sequence: u64, belongings: &Belongings) {
-        let Some(core) = self.node.hub(hub).filter(|core| core.protocol() < INTERVALS_SINCE) else { return };
-        let Some(id) = core.child_of(sequence).cloned() else { return };
-        let protocol = core.owner(&id).and_then(|owner| core.protocols().get(owner).copied());
-
-        let count = interval_count(belongings) as u64;
-        if count > 0 && protocol.is_some_and(|protocol| protocol < INTERVALS_SINCE) {
-            self.handle(now, Input::Dropped { hub: hub.clone(), id, cause: DropCause::Unsupported, count });
-        }
-    }
-
     /// Passes an ended instance's unhandled messages back to the core.
-    fn return_unhandled(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<QueuedMessage>) {
+    fn return_unhandled(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<Queued>) {
         if !queued.is_empty() {
-            self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::unhandled(queued) });
+            self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::Unhandled { queued } });
         }
     }
 
@@ -505,11 +494,11 @@ impl Driver {
             Command::Request { request: Request::Explain { hub, id }, answer } => {
                 self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
             }
-            Command::Message { request, sent_at, ticket, hold, mailbox_check, answer } => {
+            Command::Message { request, sent_at, ticket, hold, sender, answer } => {
                 // Only this task opens routes, and does so after a step's effects. A ticket that outlived the step
                 // would keep this message from opening one.
                 drop(ticket);
-                self.send_to_child(now, sent_at, request, mailbox_check, answer);
+                self.send_to_child(now, sent_at, request, sender, answer);
                 drop(hold);
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
@@ -566,7 +555,6 @@ impl Driver {
         let mut options = self.hub_options.clone();
         options.move_after_failures = hub.shared().health.limits();
         options.reports_room = true;
-        options.confirms_serving = true;
         options.kinds = Some(hub.shared().kinds.names().cloned().collect());
         options.startup_nodes = hub.shared().startup_nodes;
         options.accounting = self.accounting(&hub);

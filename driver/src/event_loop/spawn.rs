@@ -83,7 +83,6 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         map_seed: runtime.random_u64(),
         mailbox_capacity: options.mailbox_capacity,
         has_store: options.store.is_some(),
-        hands_over: options.handover,
         witness: options.witness.clone(),
         stall_guard: Default::default(),
         read_budget: Default::default(),

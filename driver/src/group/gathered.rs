@@ -12,7 +12,7 @@ use crate::error::CallError;
 #[must_use = "some children may have failed"]
 #[non_exhaustive]
 pub struct Gathered<T> {
-    /// Each child's reply, or why there is none. For a cast, `Ok` means that the message was sent.
+    /// Each child's reply, or why there is none. For a cast, `Ok` means the same as for one child.
     pub results: BTreeMap<ChildId, Result<T, GroupError>>,
     /// The children that pass the group's filters but are of another kind, sorted by name. They were sent nothing.
     pub other_kinds: Vec<ChildId>,

@@ -91,12 +91,21 @@ impl<C: Child> Group<C> {
             .await
     }
 
-    /// Casts to each child once. Returns when all casts are sent, or at the deadline.
+    /// [Casts](ChildRef::cast) to each child once. Returns when each mailbox has its message, or at the deadline.
     pub async fn cast(&self, message: C::Message) -> Gathered<()>
     where
         C::Message: Clone,
     {
         self.gather(message, |child, message| async move { child.cast(message).await })
+            .await
+    }
+
+    /// [`Group::cast`] that waits for no room, as [`ChildRef::cast_or_drop`].
+    pub async fn cast_or_drop(&self, message: C::Message) -> Gathered<()>
+    where
+        C::Message: Clone,
+    {
+        self.gather(message, |child, message| async move { child.cast_or_drop(message).await })
             .await
     }
 
@@ -159,8 +168,7 @@ impl<C: Child> Group<C> {
                 open.push(async move { (lane, id, sent.await) });
             }
 
-            // Enforce the group's deadline here: a call may wait for a busy driver beyond its own timeout, and a cast
-            // has no timeout.
+            // Enforce the group's deadline here: a message may wait for a busy driver beyond its own timeout.
             let next = poll_fn(|cx| match open.poll_next_unpin(cx) {
                 Poll::Pending => expired.as_mut().poll(cx).map(|()| None),
                 ready => ready,

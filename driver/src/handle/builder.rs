@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::config::{HubConfig, Redundancy};
+use process_hub_core::config::HubConfig;
 use process_hub_core::hook::HookKind;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Phase};
@@ -55,9 +55,6 @@ pub struct HubBuilder {
 
 impl HubBuilder {
     pub(crate) fn new(node: Arc<NodeShared>, mut config: HubConfig) -> Self {
-        if node.hands_over && config.redundancy == Redundancy::Singularity {
-            config.migration = config.migration.with_handover();
-        }
         if let Some(witness) = &node.witness {
             witness.configure(&mut config);
         }
@@ -139,8 +136,7 @@ impl HubBuilder {
     /// where it failed.
     ///
     /// The child is pinned to its new node, as by [`Operator::migrate`](crate::Operator::migrate). If it fails on all
-    /// nodes, it tries them in turn, with each node's back-off. A guided child never moves, and no child does while a
-    /// member speaks a protocol version below 5.
+    /// nodes, it tries them in turn, with each node's back-off. A guided child never moves.
     pub fn move_after_failures<C: Child>(mut self, failures: u32) -> Self {
         self.health.set_limit::<C>(failures);
         self

@@ -6,9 +6,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use process_hub_core::driver::{Reply, Request, SendOptions};
 use process_hub_core::id::{ChildId, Kind, Pid};
 use process_hub_core::request::{CallError as Refusal, Target};
+use process_hub_core::spec::ChildSpec;
 use process_hub_core::{Phase, Time};
 use tokio::sync::oneshot;
 
@@ -22,12 +24,39 @@ use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::{Mailbox, PushedCall, PushedCast};
 use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
-use crate::shared::{Command, Hub, MailboxCheck, await_answer};
+use crate::shared::{Command, Hub, await_answer};
 use crate::spans::current_trace;
 use crate::witness::{Outgoing, Witness};
 
 /// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The behaviour of a cast at a full mailbox.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WhenFull {
+    Wait,
+    Drop,
+}
+
+/// How a handle sends a cast that cannot enter a mailbox directly.
+#[derive(Clone, Copy)]
+pub(crate) struct CastTerms<'a> {
+    pub(crate) when_full: WhenFull,
+    pub(crate) timeout: Duration,
+    /// The spec from which a missing child starts again.
+    pub(crate) spec: Option<&'a ChildSpec>,
+}
+
+impl CastTerms<'_> {
+    fn options(self) -> SendOptions {
+        let mut options = match self.when_full {
+            WhenFull::Wait => SendOptions::cast(),
+            WhenFull::Drop => SendOptions::cast_or_drop(),
+        };
+        options.timeout = self.timeout;
+        options
+    }
+}
 
 /// The outcome of a call's attempt on an open route.
 enum DirectAttempt<C: Child> {
@@ -72,19 +101,19 @@ impl Hub {
         result
     }
 
-    /// Casts to a child, or to its instance `pid` only. With `resend`, waits for room until that timeout.
+    /// Casts to a child, or to its instance `pid` only.
     pub(crate) async fn cast_child<C: Child>(
         &self,
         id: &ChildId,
         pid: Option<&Pid>,
         message: C::Message,
-        resend: Option<(&ResendPolicy, Duration)>,
+        terms: CastTerms<'_>,
     ) -> Result<(), CallError> {
         if let Some(pid) = pid {
-            return Box::pin(self.cast_encoded::<C>(Target::Pid(id.clone(), pid.clone()), message, None, resend)).await;
+            return Box::pin(self.cast_encoded::<C>(Target::Pid(id.clone(), pid.clone()), message, None, terms)).await;
         }
 
-        // A full mailbox drops casts. Once it is half full, casts go through the driver, which slows their sender down.
+        // Once the mailbox is half full, casts go through the driver, where they wait for their turn.
         let sent = self
             .0
             .routes
@@ -103,7 +132,7 @@ impl Hub {
             Err(Unrouted { message, ticket }) => (message, Some(ticket)),
         };
 
-        Box::pin(self.cast_encoded::<C>(Target::Child(id.clone()), message, ticket, resend)).await
+        Box::pin(self.cast_encoded::<C>(Target::Child(id.clone()), message, ticket, terms)).await
     }
 
     async fn cast_encoded<C: Child>(
@@ -111,23 +140,17 @@ impl Hub {
         to: Target,
         message: C::Message,
         ticket: Option<Ticket>,
-        resend: Option<(&ResendPolicy, Duration)>,
+        terms: CastTerms<'_>,
     ) -> Result<(), CallError> {
-        let payload = codec::encode(&message, C::ENCODING)?;
-        let Some((resend, timeout)) = resend else {
-            return self
-                .send(to, payload, from_here(SendOptions::cast(), Some(C::KIND)), ticket)
-                .await
-                .map(drop);
-        };
-
-        let sending = PendingSend { resend, to, payload, is_call: false, deadline: self.runtime().now() + timeout };
-        Box::pin(sending.run::<C>(self, ticket)).await.map(drop)
+        let payload = codec::encode_message::<C>(&message)?;
+        let options = from_here(terms.options(), Some(C::KIND));
+        let sending = PendingSend { to, payload, options };
+        sending.run_restarting::<C>(self, ticket, terms.spec).await.map(drop)
     }
 
     /// Fails if this node knows the child as another kind. An encoded message names only its method, which another
     /// kind may have too.
-    pub(super) fn expect_kind(&self, id: &ChildId, kind: &str) -> Result<(), CallError> {
+    fn expect_kind(&self, id: &ChildId, kind: &str) -> Result<(), CallError> {
         match self.0.view.other_kind(id, kind) {
             Some(found) => Err(CallError::OtherKind { id: id.clone(), found }),
             None => Ok(()),
@@ -135,10 +158,9 @@ impl Hub {
     }
 
     /// Casts an encoded message, through the driver.
-    pub(crate) async fn cast_bytes(&self, to: Target, payload: Bytes) -> Result<(), CallError> {
-        self.send(to, payload, from_here(SendOptions::cast(), None), None)
-            .await
-            .map(drop)
+    pub(crate) async fn cast_bytes(&self, to: Target, payload: Bytes, terms: CastTerms<'_>) -> Result<(), CallError> {
+        let sending = PendingSend { to, payload, options: from_here(terms.options(), None) };
+        sending.run(self, None).await.map(drop)
     }
 
     /// Calls a child, or its instance `pid` only.
@@ -266,30 +288,41 @@ impl Hub {
         ticket: Option<Ticket>,
         resend: Option<&ResendPolicy>,
     ) -> Result<C::Reply, CallError> {
-        let payload = codec::encode(&message, C::ENCODING)?;
+        let payload = codec::encode_message::<C>(&message)?;
         let timeout = deadline.since(self.runtime().now());
+        let mut options = from_here(SendOptions::call(timeout), Some(C::KIND));
         let reply = match resend {
-            None => {
-                self.send(to, payload, from_here(SendOptions::call(timeout), Some(C::KIND)), ticket)
-                    .await
-            }
+            None => self.send(to, payload, options, ticket).await,
             Some(resend) => {
-                Box::pin(PendingSend { resend, to, payload, is_call: true, deadline }.run::<C>(self, ticket)).await
+                options.waits_for_room = resend.waits_for_room;
+                let sending = PendingSend { to, payload, options };
+                Box::pin(sending.run_restarting::<C>(self, ticket, resend.spec.as_ref())).await
             }
         };
 
         Ok(codec::decode_shared(&reply?)?)
     }
 
-    /// Sends an encoded message. The ways through a witness and through the driver are boxed, because each remote call
-    /// allocates and copies this future.
-    pub(crate) async fn send(
+    /// Sends an encoded message once.
+    pub(crate) fn send(
         &self,
         to: Target,
         payload: Bytes,
         options: SendOptions,
         ticket: Option<Ticket>,
-    ) -> Result<Bytes, CallError> {
+    ) -> impl Future<Output = Result<Bytes, CallError>> {
+        self.attempt(to, payload, options, ticket).map(|outcome| Ok(outcome??))
+    }
+
+    /// Like [`Hub::send`], but only the inner error allows another attempt. The ways through a witness and through the
+    /// driver are boxed, because each remote call allocates and copies this future.
+    pub(super) async fn attempt(
+        &self,
+        to: Target,
+        payload: Bytes,
+        options: SendOptions,
+        ticket: Option<Ticket>,
+    ) -> Result<Result<Bytes, Refusal>, CallError> {
         let kind = options.kind.clone();
         let is_by_name = matches!(to, Target::Child(_));
         let reply = match self.witness() {
@@ -315,7 +348,7 @@ impl Hub {
             }
         }
 
-        Ok(result?)
+        Ok(result)
     }
 
     /// Lets the witness of a simulation carry a message.
@@ -346,7 +379,9 @@ impl Hub {
         options: SendOptions,
         ticket: Option<Ticket>,
     ) -> Result<Reply, CallError> {
-        let direct = if options.is_call {
+        // Only the driver can end a callback's wait for room.
+        let may_hold_up_move = options.waits_for_room && CurrentInstance::get().is_some();
+        let direct = if options.is_call && !may_hold_up_move {
             self.0.call_remote(&to, &payload, &options)
         } else {
             None
@@ -375,22 +410,11 @@ impl Hub {
         let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
 
-        let (mailbox_check, refusal) = match CurrentInstance::get() {
-            Some(sender) => {
-                let (refused, refusal) = oneshot::channel();
-                (Some(MailboxCheck { sender, refused }), Some(refusal))
-            }
-            None => (None, None),
-        };
         let request = Request::Send { hub: self.id().clone(), to, payload, options };
-        permit.send(Command::Message { request, sent_at, ticket, hold, mailbox_check, answer });
+        let sender = CurrentInstance::get();
+        permit.send(Command::Message { request, sent_at, ticket, hold, sender, answer });
 
-        let reply = await_answer(self.commands(), reply).await;
-        reply.map_err(|closed| {
-            // The driver also drops `answer` when it refuses a message that an instance sends to itself.
-            let refusal = refusal.and_then(|mut refusal| refusal.try_recv().ok());
-            refusal.unwrap_or(closed.into())
-        })
+        await_answer(self.commands(), reply).await?
     }
 
     /// Calls a service of a node.

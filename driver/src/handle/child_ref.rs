@@ -11,7 +11,7 @@ use process_hub_core::id::{ChildId, IdError, Pid};
 use crate::child::Child;
 use crate::codec::CodecError;
 use crate::error::CallError;
-use crate::handle::call::CALL_TIMEOUT;
+use crate::handle::call::{CALL_TIMEOUT, CastTerms, WhenFull};
 use crate::handle::resend::ResendPolicy;
 use crate::messages::MessageFor;
 use crate::shared::Hub;
@@ -57,7 +57,7 @@ impl<C: Child> ChildRef<C> {
         self.hub.child(&self.id).pid()
     }
 
-    /// Sets how long calls through this handle wait for a reply, moves and retries included. Default 5 s.
+    /// Sets how long a call waits for its reply, and a cast for room, moves and retries included. Default 5 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -69,9 +69,8 @@ impl<C: Child> ChildRef<C> {
         Self { pid: Some(Arc::new(pid)), ..self }
     }
 
-    /// Makes messages wait for room in the child's mailbox, within the timeout. Then they fail with `Overloaded`. A cast
-    /// returns once it is in the mailbox, or kept for an instance that does not serve yet. One sender's awaited messages
-    /// keep their order.
+    /// Makes calls wait for room in the child's mailbox, as [casts](ChildRef::cast) do. A cast through this handle
+    /// returns only once it is in the mailbox, or kept for an instance that does not serve yet.
     ///
     /// Write `ChildRef::with_backpressure(child)`. A method would hide a kind's own call of this name.
     #[must_use]
@@ -90,14 +89,33 @@ impl<C: Child> ChildRef<C> {
             .call_child::<C>(&self.id, self.pid.as_deref(), message, self.timeout, self.resend.as_deref())
     }
 
-    /// Sends a message and waits only until it is sent. The message is handled at most once.
+    /// Sends a message without waiting for a reply. At a full mailbox, waits for room within the timeout. The message is
+    /// handled at most once, and one sender's awaited messages keep their order.
+    ///
+    /// A callback's cast to its own instance never waits. Once a callback's child must move or stop, each of its waits
+    /// ends after 250 ms.
     ///
     /// # Errors
-    /// When the message was certainly not sent. Success means that it was sent, not that it arrived. A cast that
-    /// [waits for room](ChildRef::with_backpressure) has the errors of a call.
+    /// `Overloaded` if no room has appeared, and [`CallError::SelfCall`] if the sender's own mailbox is full. The message
+    /// is then not handled. After `Timeout` or `Gone` it may be. See [`CallError`] for the others.
     pub async fn cast(&self, message: C::Message) -> Result<(), CallError> {
-        let resend = self.resend.as_deref().map(|resend| (resend, self.timeout));
-        self.hub.cast_child::<C>(&self.id, self.pid.as_deref(), message, resend).await
+        let terms = self.cast_terms(WhenFull::Wait);
+        self.hub.cast_child::<C>(&self.id, self.pid.as_deref(), message, terms).await
+    }
+
+    /// Like [`ChildRef::cast`], but waits only until the message is sent. A full mailbox or a congested link drops the
+    /// message, and its node counts the loss. Use it for a message that the next one replaces, such as a position.
+    ///
+    /// # Errors
+    /// When the message was certainly not sent. Success means that it was sent, not that it arrived.
+    pub async fn cast_or_drop(&self, message: C::Message) -> Result<(), CallError> {
+        let terms = self.cast_terms(WhenFull::Drop);
+        self.hub.cast_child::<C>(&self.id, self.pid.as_deref(), message, terms).await
+    }
+
+    fn cast_terms(&self, when_full: WhenFull) -> CastTerms<'_> {
+        let spec = self.resend.as_ref().and_then(|resend| resend.spec.as_ref());
+        CastTerms { when_full, timeout: self.timeout, spec }
     }
 
     /// [`ChildRef::call`] for a message with its own reply type.

@@ -38,7 +38,7 @@ impl Hub {
     /// running, this costs one local lookup.
     ///
     /// If the kind has an [idle time](Child::IDLE_TIMEOUT), the handle keeps the arguments, and starts the child again
-    /// whenever a message finds none. Its casts [wait](ChildRef::with_backpressure) until they are in the mailbox.
+    /// whenever a message finds none.
     ///
     /// # Errors
     /// See [`GetOrStartError`]. It is safe to try again.

@@ -2,7 +2,7 @@
 
 mod address;
 mod builder;
-mod call;
+pub(crate) mod call;
 mod child_ref;
 mod departure;
 mod get_or_start;

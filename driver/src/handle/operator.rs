@@ -220,7 +220,7 @@ impl Operator<'_> {
     }
 
     /// The members that cannot agree with this node on the hub's settings, with the differences. This happens when one
-    /// of the two nodes lacks the other's custom strategy, or uses an older protocol version. Neither node then takes
+    /// of the two nodes lacks the other's custom strategy. Neither node then takes
     /// over the other's children. Each mismatch is logged as an error and reported by a hook when it is detected. Never
     /// waits.
     #[must_use]

@@ -7,7 +7,7 @@ use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::request::Target;
 
 use crate::error::CallError;
-use crate::handle::CALL_TIMEOUT;
+use crate::handle::call::{CALL_TIMEOUT, CastTerms, WhenFull};
 use crate::shared::Hub;
 
 /// A [`ChildRef`](crate::ChildRef) whose messages and replies are bytes in the encoding of the child's kind. Returned
@@ -26,7 +26,7 @@ impl RawChildRef {
         Self { hub, id, pid: None, timeout: CALL_TIMEOUT }
     }
 
-    /// Sets how long calls through this handle wait for a reply, moves and retries included. Default 5 s.
+    /// Sets how long a call waits for its reply, and a cast for room, moves and retries included. Default 5 s.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -46,12 +46,24 @@ impl RawChildRef {
         self.hub.call_bytes(self.target(), payload, self.timeout).await
     }
 
-    /// Sends a message and waits only until it is sent. The message is handled at most once.
+    /// [`ChildRef::cast`](crate::ChildRef::cast) for an encoded message: waits for room in the mailbox.
     ///
     /// # Errors
-    /// When the message was certainly not sent. Success means that it was sent, not that it arrived.
+    /// As `ChildRef::cast`.
     pub async fn cast(&self, payload: Bytes) -> Result<(), CallError> {
-        self.hub.cast_bytes(self.target(), payload).await
+        self.hub
+            .cast_bytes(self.target(), payload, self.cast_terms(WhenFull::Wait))
+            .await
+    }
+
+    /// [`ChildRef::cast_or_drop`](crate::ChildRef::cast_or_drop) for an encoded message: a full mailbox drops it.
+    ///
+    /// # Errors
+    /// As `ChildRef::cast_or_drop`.
+    pub async fn cast_or_drop(&self, payload: Bytes) -> Result<(), CallError> {
+        self.hub
+            .cast_bytes(self.target(), payload, self.cast_terms(WhenFull::Drop))
+            .await
     }
 
     /// [`ChildRef::subscribe`](crate::ChildRef::subscribe) with any type that can read the child's events, such as a
@@ -65,6 +77,10 @@ impl RawChildRef {
         E: serde::de::DeserializeOwned + Send + Sync + 'static,
     {
         crate::Subscription::begin(&self.hub, &self.id, None, self.timeout).await
+    }
+
+    fn cast_terms(&self, when_full: WhenFull) -> CastTerms<'static> {
+        CastTerms { when_full, timeout: self.timeout, spec: None }
     }
 
     fn target(&self) -> Target {

@@ -107,12 +107,6 @@ impl StartChildren {
         self
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `wait_for_save`")]
-    pub fn durable(self, durable: bool) -> Self {
-        self.wait_for_save(durable)
-    }
-
     /// Makes an awaited start wait while the hub has no quorum or too many open requests. The deadline counts from when
     /// the hub accepts the start. Default: the start is rejected at once.
     pub fn wait_for_quorum(mut self, wait: bool) -> Self {

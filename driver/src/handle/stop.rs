@@ -44,12 +44,6 @@ impl StopChildren {
         self
     }
 
-    #[doc(hidden)]
-    #[deprecated(note = "use `wait_for_save`")]
-    pub fn durable(self, durable: bool) -> Self {
-        self.wait_for_save(durable)
-    }
-
     /// Removes the children from the set of children that should run, and returns without waiting until they have
     /// ended.
     ///

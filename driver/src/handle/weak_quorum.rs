@@ -1,4 +1,4 @@
-//! Warnings about quorums under which two sides can serve. Each is right for some cluster, so none is refused.
+//! Warnings about quorums under which two sides can serve. None is a default, and each is right for some cluster.
 
 use process_hub_core::config::{HubConfig, Partition};
 
@@ -12,7 +12,7 @@ pub(super) fn warn(config: &HubConfig) {
             crate::log::warn!(%hub, "the majority is set for one node, so nodes that start apart each run every child: for N nodes, use `majority:N`");
         }
         Partition::StaticQuorum { quorum_size: 2.., startup_confirm: false } => {
-            crate::log::warn!(%hub, "a node that starts while cut off serves without its static quorum: add the option `startup-confirm`");
+            crate::log::warn!(%hub, "a node that starts while cut off serves without its static quorum: give it the option `startup-confirm`");
         }
         _ if config.first_start && config.partition.is_leased() => {
             crate::log::warn!(%hub, "remove `first_start` once the cluster is founded: a node that restarts with that setting while cut off may serve beside the others");

@@ -15,6 +15,7 @@ use smol_str::SmolStr;
 
 use super::beginning::Duty;
 use super::mailbox::Mailbox;
+use super::timers::Timers;
 use super::timers::moving::{self, CarriedTimer};
 use super::watches::{self, Watches};
 use crate::child::{Child, ChildError, ServeCause, StopCause};
@@ -29,14 +30,19 @@ const HUB_POLL_PERIOD: Duration = Duration::from_millis(100);
 
 /// Runs after the snapshot. The context keeps everything, since the move may yet be aborted.
 #[cfg_attr(not(feature = "streams"), expect(unused_variables, reason = "only events depend on the state"))]
-pub(super) fn pack<C: Child>(ctx: &mut Context<C>, has_state: bool) -> Result<Belongings, ChildError> {
+pub(super) fn pack<C: Child>(
+    ctx: &mut Context<C>,
+    has_state: bool,
+    has_moments: bool,
+) -> Result<Belongings, ChildError> {
     let mut belongings = Belongings::default();
     #[cfg(feature = "streams")]
     {
         belongings.events = ctx.pack_events(has_state)?;
     }
 
-    belongings.timers = moving::pack(ctx)?;
+    // The core measures the offset between the two clocks only for a state with belongings.
+    belongings.timers = moving::pack(ctx, has_moments)?;
     belongings.watches = watches::pack(ctx);
     Ok(belongings)
 }
@@ -186,21 +192,15 @@ pub(super) fn report_left_behind<C: Child>(ctx: &Context<C>, mailbox: &Mailbox, 
         }
     }
 
+    // No snapshot has the timers without a name.
+    let timers = ctx.background.as_ref().map(|background| &background.timers);
+    count_lost(ctx, DropCause::Timer, timers.map_or(0, Timers::late_one_shots));
+
     if *why == Moved {
-        warn_of_unnamed_timer(ctx);
+        if let Some(timers) = timers {
+            timers.narrate_unnamed();
+        }
         mailbox.own_casts.warn_if_doubled(ctx);
-    }
-}
-
-fn warn_of_unnamed_timer<C: Child>(ctx: &Context<C>) {
-    let Some(background) = &ctx.background else { return };
-    background.timers.narrate_unnamed();
-
-    if background.timers.has_late_one_shot() && ctx.hub().shared().is_first_warning("unnamed_timer", C::KIND) {
-        crate::log::warn!(
-            hub = %ctx.hub().id(), id = %ctx.id(), kind = C::KIND,
-            "a move has dropped a timer of `send_after` or `run_after`: use `set_timer`, in a hub with handover"
-        );
     }
 }
 

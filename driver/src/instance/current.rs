@@ -9,7 +9,7 @@ thread_local! {
 }
 
 /// Identifies an instance by the address of its mailbox.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CurrentInstance(usize);
 
 impl CurrentInstance {

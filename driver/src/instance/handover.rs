@@ -3,8 +3,6 @@
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use process_hub_core::driver::{Belongings, ChildEvent};
 use process_hub_core::{StateUse, Time};
@@ -15,11 +13,9 @@ use crate::context::Context;
 use crate::instance::belongings::Inheritance;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
 use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
-use crate::layer::{Layer, Symptom};
 use crate::state::State;
+use crate::unread;
 use crate::witness::Narrator;
-
-const IGNORED_FIELDS_LAST: Duration = Duration::from_secs(3_600);
 
 /// Delays a handover until the child has sent its deferred replies, and has handled the results of its tasks. Returns
 /// `freeze` if there is no need to wait.
@@ -29,7 +25,7 @@ pub(super) fn begin_grace<C: Child>(ctx: &mut Context<C>, mut freeze: Freeze) ->
     }
 
     renew_if_busy(ctx, &mut freeze);
-    let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.spare_time(ctx.now())));
+    let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.spare_time(ctx.node_time())));
     ctx.background.get_or_insert_default().handover = Some(Box::new((freeze, Box::pin(wait))));
     None
 }
@@ -37,7 +33,7 @@ pub(super) fn begin_grace<C: Child>(ctx: &mut Context<C>, mut freeze: Freeze) ->
 /// The core's timeout does not run while the instance is busy, so neither does the task's.
 fn renew_if_busy<C: Child>(ctx: &Context<C>, freeze: &mut Freeze) {
     if ctx.mailbox.snapshot.is_busy() {
-        freeze.until = ctx.now() + freeze.timeout;
+        freeze.until = ctx.node_time() + freeze.timeout;
     }
 }
 
@@ -55,7 +51,7 @@ pub(super) async fn prepare<C: Child>(
         Ok(Some(())) => {
             // The deadline does not cut these handlers short, because the instance may yet resume.
             if ctx.background.is_some() {
-                let spare_time = freeze.spare_time(ctx.now());
+                let spare_time = freeze.spare_time(ctx.node_time());
                 let ended = Box::pin(serving::drain(child, ctx, mailbox, spare_time)).await;
                 if let Some(ended) = ended {
                     return ended;
@@ -64,7 +60,7 @@ pub(super) async fn prepare<C: Child>(
 
             let was_busy = mailbox.snapshot.begin();
             if was_busy {
-                until = ctx.hub().runtime().sleep_until(ctx.now() + freeze.timeout);
+                until = ctx.hub().runtime().sleep_until(ctx.node_time() + freeze.timeout);
                 report(ctx, ChildEvent::SnapshotPending { attempt: freeze.attempt, is_busy: false });
             }
 
@@ -74,7 +70,8 @@ pub(super) async fn prepare<C: Child>(
                 Narrator::of(ctx).show_state(child, false);
                 let state = child.prepare_handover(ctx).await?;
                 let has_state = state.as_ref().is_some_and(|state| !state.bytes().is_empty());
-                let belongings = belongings::pack(ctx, has_state)?;
+                let has_moments = state.as_ref().is_some_and(|state| state.has_moments);
+                let belongings = belongings::pack(ctx, has_state, has_moments)?;
                 if !belongings.is_empty() {
                     report(ctx, ChildEvent::Belongings { attempt: freeze.attempt, belongings: Box::new(belongings) });
                 }
@@ -115,17 +112,19 @@ pub(super) async fn accept_state<C: Child>(
         belongings::report_unmerged(ctx, belongings);
     }
 
+    let clock_offset = belongings.as_deref().map_or(0, Belongings::clock_offset);
+    let state = State::received(state).with_clock_offset(clock_offset);
+
     // The other half of the time is for `accept_handover`.
-    let hubs_until = ctx.now() + until.since(ctx.now()) / 2;
+    let hubs_until = ctx.node_time() + until.since(ctx.node_time()) / 2;
     let until = ctx.hub().runtime().sleep_until(until);
     let (result, interruption) = match why {
         StateUse::Handover => {
-            let adopted = adopt(child, ctx, State::received(state), belongings.as_deref(), hubs_until);
+            let adopted = adopt(child, ctx, state, belongings.as_deref(), hubs_until);
             split_result(guarded_until(mailbox, until, adopted).await)
         }
-        StateUse::Merge { .. } if state.is_empty() => (Ok(None), None),
+        StateUse::Merge { .. } if state.bytes().is_empty() => (Ok(None), None),
         StateUse::Merge { .. } => {
-            let state = State::received(state);
             #[cfg(feature = "streams")]
             ctx.publish_gap();
             split_result(guarded_until(mailbox, until, async { child.merge(state, ctx).await }).await)
@@ -160,34 +159,14 @@ async fn adopt<C: Child>(
 
     if has_state {
         child.accept_handover(state.clone(), ctx).await?;
+        unread::judge_state(ctx, &state.difference())?;
         Narrator::of(ctx).show_state(child, true);
-        report_ignored_fields(ctx, &state.ignored_fields());
     }
 
     match inheritance {
         Some(inheritance) => inheritance.apply(ctx),
         None => Ok(()),
     }
-}
-
-/// A release may remove a field on purpose, so the move goes on.
-fn report_ignored_fields<C: Child>(ctx: &Context<C>, fields: &[String]) {
-    if fields.is_empty() {
-        return;
-    }
-
-    let hub = ctx.hub();
-    let problem = format!("{} `{}` has ignored these fields of its state: {}", C::KIND, ctx.id(), fields.join(", "));
-    let remedy = "unless this release has removed them on purpose, halt the rollout; give a renamed field \
-                  `#[serde(alias)]`";
-    // Finding `fields_ignored` (warning): for an hour after a successor has
-    //   [ignored a field](../children/releases.md#converting-arguments-and-states) of the state that it was handed
-    let symptom = Symptom::new("fields_ignored", C::KIND, &problem, remedy);
-    if hub.shared().is_first_warning("fields_ignored", C::KIND) {
-        let problem = symptom.message.as_str();
-        crate::log::warn!(hub = %hub.id(), problem, remedy, "a move has dropped fields that this release does not know");
-    }
-    Layer::of(hub).vitals().report(ctx.now(), IGNORED_FIELDS_LAST, symptom);
 }
 
 /// Splits a callback's result into the result to report and the panic or kill, if any, that ends the instance.

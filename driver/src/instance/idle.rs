@@ -16,7 +16,7 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
     let Some(timeout) = C::IDLE_TIMEOUT else { return };
     let period = idle::period(timeout);
     let mailbox = mailbox.clone();
-    let at = ctx.now() + period;
+    let at = ctx.node_time() + period;
     let tick = move |_: &mut C, ctx: &mut Context<C>| {
         let streams = ctx
             .background

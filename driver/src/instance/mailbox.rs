@@ -22,7 +22,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::driver::{Belongings, QueuedMessage, Trace};
+use process_hub_core::driver::{Belongings, Queued, Trace};
 use process_hub_core::host::idle;
 use process_hub_core::host::room::{Usage, cast_capacity};
 use process_hub_core::id::Token;
@@ -376,14 +376,12 @@ impl Mailbox {
 
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.
     /// Calls `lose` for each cast that cannot be encoded.
-    pub(crate) fn drain(&self, mut lose: impl FnMut()) -> Vec<QueuedMessage> {
+    pub(crate) fn drain(&self, mut lose: impl FnMut()) -> Vec<Queued> {
         let queue = std::mem::take(&mut self.state().queue);
         // Catch panics: forwarding a message runs the user's `Serialize` and `Drop` code, which must not crash the
         // driver.
         let forwarded = queue.into_iter().filter_map(|entry| match entry {
-            MailboxEntry::Encoded(Envelope { payload, call, trace, .. }) => {
-                Some(QueuedMessage::new(call, payload, trace))
-            }
+            MailboxEntry::Encoded(Envelope { payload, call, trace, .. }) => Some(Queued::new(call, payload, trace)),
             MailboxEntry::Call(call, _) => {
                 let _ = catch_panic(move || call.abort());
                 None
@@ -393,7 +391,7 @@ impl Mailbox {
                     lose();
                     return None;
                 };
-                Some(QueuedMessage::new(None, payload, trace))
+                Some(Queued::new(None, payload, trace))
             }
         });
 

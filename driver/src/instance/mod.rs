@@ -89,6 +89,7 @@ use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextActi
 use crate::instance::reply::Caller;
 use crate::shared::{Hub, Report};
 use crate::spans::Callback;
+use crate::unread;
 
 /// Everything needed to run an instance.
 #[derive(Debug)]
@@ -198,7 +199,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
         mailbox.set_capacity(capacity);
     }
 
-    let args = catch_panic(|| codec::decode_args::<C>(&spec.args));
+    let args = catch_panic(|| codec::decode_args_with_ignored::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, mailbox.clone(), spec, sequence, token, role, cause);
     if standby {
         ctx.duty = Duty::Standby;
@@ -208,6 +209,7 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
 
     let started = match args {
         Ok(Ok(args)) => {
+            let args = unread::take(&ctx, args, "its start");
             let start = async {
                 let mut child = C::start(args, &mut ctx).await?;
                 if !standby {
@@ -558,7 +560,8 @@ fn unpack_message<C: Child>(ctx: &Context<C>, entry: MailboxEntry) -> Option<(C:
             Some((cast.0, None))
         }
         MailboxEntry::Encoded(envelope) => match codec::decode_message::<C>(&envelope.payload) {
-            Ok(message) => {
+            Ok(decoded) => {
+                let message = unread::take(ctx, decoded, "a message");
                 let Envelope { payload, call, shortcut, .. } = envelope;
                 Some((message, call.map(|call| Caller::Encoded(call, Encoding::of(&payload), shortcut))))
             }

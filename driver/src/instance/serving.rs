@@ -181,7 +181,7 @@ pub(super) async fn drain<C: Child>(
     mailbox: &Mailbox,
     spare_time: Duration,
 ) -> Option<Outcome> {
-    let until = ctx.now() + spare_time;
+    let until = ctx.node_time() + spare_time;
     let finished: Vec<_> = ctx
         .used_sources()
         .map(|it| it.finished().map(Some).collect())
@@ -190,7 +190,7 @@ pub(super) async fn drain<C: Child>(
 
     // A task has sent its closures before it has finished.
     for task in std::iter::repeat_n(None, ctx.queued_results()).chain(finished) {
-        if !has_keyed_results && ctx.now() >= until {
+        if !has_keyed_results && ctx.node_time() >= until {
             let count = ctx.queued_results();
             crate::log::warn!(
                 hub = %ctx.hub().id(), id = %ctx.id(), count,

@@ -63,12 +63,12 @@ impl Child for Puppet {
             Order::Hang => std::future::pending().await,
             Order::Finish => ctx.stop(),
             Order::Fail => ctx.fail(ChildError::new("told to fail")),
-            Order::Later(millis, n) => drop(ctx.send_after(Duration::from_millis(millis), Order::Note(n))),
+            Order::Later(millis, n) => drop(ctx.run_after(Duration::from_millis(millis), move |it, _| it.log.push(n))),
             Order::Every(millis) => {
-                ctx.interval(Duration::from_millis(millis), || Order::Note(0));
+                ctx.run_every(Duration::from_millis(millis), |it, _| it.log.push(0));
             }
             Order::Forget => {
-                let timer = ctx.send_after(Duration::from_millis(1), Order::Note(9));
+                let timer = ctx.run_after(Duration::from_millis(1), |it, _| it.log.push(9));
                 ctx.cancel(timer);
             }
         }

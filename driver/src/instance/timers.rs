@@ -96,11 +96,13 @@ impl<M> Timers<M> {
         self.first_late = self.next;
     }
 
-    pub(super) fn has_late_one_shot(&self) -> bool {
+    /// The pending timers of `run_after` that a successor's `start` does not set again.
+    pub(super) fn late_one_shots(&self) -> usize {
         let late = self.first_late..IDLE_TIMER;
         self.due
             .iter()
-            .any(|((_, number), kind)| late.contains(number) && matches!(kind, TimerKind::Once(_)))
+            .filter(|((_, number), kind)| late.contains(number) && matches!(kind, TimerKind::Once(_)))
+            .count()
     }
 
     /// Tells a simulation of the timers that a move drops, and that the successor's `start` does not set again.

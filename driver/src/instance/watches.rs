@@ -97,7 +97,7 @@ impl<C: Child> Context<C> {
         let own = self.hub().clone();
         let sequence = self.sequence();
         let loss = Report::Dropped(self.id().clone(), DropCause::Watch, 1);
-        let hub = await_hub(&own, name.0.clone(), self.now() + HUB_TIMEOUT);
+        let hub = await_hub(&own, name.0.clone(), self.node_time() + HUB_TIMEOUT);
         let opened = Arc::<OnceLock<_>>::default();
 
         let key = name.clone();

@@ -34,7 +34,7 @@ impl<C: Child> AnyJson for Typed<C> {
         to_json(codec::decode_args::<C>(args))
     }
     fn message_from(&self, json: &Value) -> Result<Bytes, ConversionError> {
-        codec::encode::<C::Message>(&from_json(json)?, C::ENCODING).map_err(ConversionError::Codec)
+        codec::encode_message::<C>(&from_json(json)?).map_err(ConversionError::Codec)
     }
     fn reply_to(&self, reply: &[u8]) -> Result<Value, ConversionError> {
         to_json(codec::decode::<C::Reply>(reply))

@@ -59,7 +59,7 @@ pub(super) async fn leave(
         delay: options.delay,
         finishes_work: !options.has_custom_timeout,
     };
-    let (mut exit, mut action) = Exit::begin(node.clock().now(), terms, forced.is_none());
+    let (mut exit, mut action) = Exit::begin(node.shared().runtime.now(), terms, forced.is_none());
     let mut preparations = Preparations { options, is_announced: false, wind_down_guards: Vec::new() };
 
     loop {
@@ -74,7 +74,7 @@ pub(super) async fn leave(
             Err(Some(answer)) => answer,
             Err(None) => return conclude(node, exit.ended_quorums()),
         };
-        action = exit.step(node.clock().now(), event);
+        action = exit.step(node.shared().runtime.now(), event);
     }
 }
 

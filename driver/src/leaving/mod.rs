@@ -28,8 +28,6 @@ pub trait Probed: Send + Sync + 'static {
 
 /// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does. `NodeBuilder::run` calls
 /// this for you. Call it yourself only if your program must start its node with `start`.
-/// **Unlike `run`, this function turns no handover on.** Give each hub
-/// [`Migration::with_handover`](crate::Migration::with_handover), or the children lose their states as they move.
 ///
 /// The node moves its children to other nodes. While a quorum needs the node, or no other node can take its children,
 /// it keeps serving, for up to two thirds of the timeout. After that time, or at a second signal, it leaves anyway, and

@@ -51,7 +51,7 @@ impl Signals {
 
             // A duplicate does not extend the second, or ctrl-c in quick succession would never count.
             if self.time_for_duplicates(node).is_zero() {
-                self.counted_at = Some(node.clock().now());
+                self.counted_at = Some(node.shared().runtime.now());
                 return name;
             }
         }
@@ -77,7 +77,7 @@ impl Signals {
     #[must_use]
     pub fn time_for_duplicates(&self, node: &NodeHandle) -> Duration {
         let Some(counted_at) = self.counted_at else { return Duration::ZERO };
-        SAME_STOP.saturating_sub(node.clock().now().since(counted_at))
+        SAME_STOP.saturating_sub(node.shared().runtime.now().since(counted_at))
     }
 }
 

@@ -17,9 +17,6 @@ mod recorder;
 mod replay;
 mod segment;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "their old path")]
-pub use crate::compat::{Item, Watch};
 pub(crate) use recorder::Recorder;
 pub use recorder::{Piece, RecordSink, Sink};
 pub use replay::{Observer, Replay, ReplayError, Replayed};

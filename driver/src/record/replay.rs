@@ -5,7 +5,6 @@ use process_hub_core::driver::{Effects, Fingerprint};
 use process_hub_core::wire::record::{Beginning, RecordedStep};
 use process_hub_core::{Node, Time};
 
-use crate::compat::FrozenHash;
 use crate::record::{Head, Recorded};
 
 /// A replay cannot start, or differs from the record.
@@ -74,7 +73,6 @@ pub struct Replay {
     beginning: Beginning,
     effects: Effects,
     fingerprint: Fingerprint,
-    frozen_hash: FrozenHash,
     next_step: u64,
     next_segment: u32,
     progress: Replayed,
@@ -96,7 +94,6 @@ impl Replay {
             beginning: head.beginning.clone(),
             effects: Effects::new(),
             fingerprint: Fingerprint::default(),
-            frozen_hash: FrozenHash::default(),
             next_step: 0,
             next_segment: 1,
             progress: Replayed::default(),
@@ -166,7 +163,7 @@ impl Replay {
         }
 
         observe(number, entry, Some((&self.effects, &self.node)));
-        if !self.frozen_hash.matches(&self.effects, recorded) && recorded != replayed {
+        if recorded != replayed {
             return Err(ReplayError::Diverged { number, now, recorded, replayed });
         }
 

@@ -96,7 +96,7 @@ struct SupportedVersion;
 
 impl std::fmt::Display for SupportedVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{VERSION}.{}", record::VERSION)
+        write!(f, "{VERSION}.{} to {VERSION}.{}", record::VERSIONS.start(), record::VERSIONS.end())
     }
 }
 
@@ -208,6 +208,8 @@ impl<W: Write> SegmentWriter<W> {
 pub struct Segment<'a> {
     bytes: &'a [u8],
     offset: usize,
+    /// The version of the encoding of the steps.
+    version: u16,
     head: Head,
     /// The rest of the current block: the block's offset, the next step's number, the count of steps left, and their
     /// bytes.
@@ -231,7 +233,7 @@ impl<'a> Segment<'a> {
         let number = |at: usize| u16::from_le_bytes([preamble[at], preamble[at + 1]]);
         let file = number(8);
         let entries = number(10);
-        if (file, entries) != (VERSION, record::VERSION) {
+        if file != VERSION || !record::VERSIONS.contains(&entries) {
             return Err(RecordError::Version { file, entries });
         }
 
@@ -240,7 +242,7 @@ impl<'a> Segment<'a> {
             return Err(RecordError::Damaged { at: PREAMBLE_LEN, what: "the head is missing" });
         };
         let head = Head::decode(body).map_err(|source| RecordError::Unreadable { at: PREAMBLE_LEN, source })?;
-        Ok(Self { bytes, offset: at, head, block: None, is_finished: false })
+        Ok(Self { bytes, offset: at, version: entries, head, block: None, is_finished: false })
     }
 
     /// The file's header.
@@ -254,7 +256,7 @@ impl<'a> Segment<'a> {
         std::iter::from_fn(move || self.next_item())
     }
 
-    pub(crate) fn next_item(&mut self) -> Option<Result<Recorded, RecordError>> {
+    fn next_item(&mut self) -> Option<Result<Recorded, RecordError>> {
         if self.is_finished {
             return None;
         }
@@ -267,8 +269,8 @@ impl<'a> Segment<'a> {
         loop {
             if let Some((at, number, left, bytes)) = self.block.take() {
                 if left > 0 {
-                    let (entry, used) =
-                        RecordedStep::decode(bytes).map_err(|source| RecordError::Unreadable { at, source })?;
+                    let (entry, used) = RecordedStep::decode_in(self.version, bytes)
+                        .map_err(|source| RecordError::Unreadable { at, source })?;
                     self.block = Some((at, number.wrapping_add(1), left - 1, &bytes[used..]));
                     return Ok(Some(Recorded::Step(number, entry)));
                 }

@@ -53,18 +53,6 @@ impl Tree {
         Self::Map([(Self::Nil(None), Self::List(Vec::new())), (Self::Flag(false), Self::Flag(true))].into())
     }
 
-    /// Whether this looks like the default of a field that is not used yet.
-    pub fn is_blank(&self) -> bool {
-        match self {
-            Self::Nil(None) | Self::Flag(false) | Self::Unsigned(0) | Self::Float(0) => true,
-            Self::Text(text) => text.is_empty(),
-            Self::Blob(bytes) => bytes.is_empty(),
-            Self::List(items) => items.iter().all(Self::is_blank),
-            Self::Map(entries) => entries.values().all(Self::is_blank),
-            _ => false,
-        }
-    }
-
     /// The encoded value, with `new` at the end of the path.
     pub fn with(&self, path: &[Branch<'_>], new: Self) -> Bytes {
         let mut whole = self.clone();

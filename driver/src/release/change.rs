@@ -58,7 +58,11 @@ impl Change<'_> {
         let mut found = self.misfits(Way::Forward, false);
         found.extend(self.bincode_changes(Way::Forward, &found));
         self.add_losses(&mut found, rewrite);
-        [found, self.back(erases)].concat()
+        self.judge_removed_fields(&mut found, rewrite, "if it has a new name, add an `alias`");
+
+        found.extend(self.back(erases));
+        found.extend(self.unblank_defaults(rewrite));
+        found
     }
 
     /// Adds the problems that only values show, unless `found` has their cause.
@@ -78,7 +82,7 @@ impl Change<'_> {
         };
         let questions = Vec::from_iter(relaid.iter().filter(is_question).cloned());
         let unreadable = self.recorded().without(&questions).unreadable(&rewrite);
-        let lost = self.recorded().without(&relaid).lost(&rewrite, self.part.is_kept);
+        let lost = self.recorded().without(&relaid).lost(&rewrite, self.part.keeping.is_some());
 
         for new in [unreadable, lost].concat() {
             if !has_cause(found, &new) {
@@ -138,7 +142,7 @@ impl Change<'_> {
         comparison
     }
 
-    fn recorded(&self) -> Recorded<'_> {
+    pub(super) fn recorded(&self) -> Recorded<'_> {
         Recorded {
             place: self.place,
             shape: &self.last.shape,

@@ -23,8 +23,10 @@ pub enum Fault {
     New,
     /// The last release refuses a changed type or a higher version.
     Changed,
-    /// The last release accepts a value, and stores it again without a field.
+    /// The last release accepts a value, but cannot store it again with all its fields.
     Erased,
+    /// This release refuses a value for a field that it has removed. No waiver excuses that.
+    Unretired,
 }
 
 /// A problem with its category.
@@ -116,7 +118,7 @@ impl Comparison {
                 ),
                 None if self.erases => {
                     let remedy = "raise `READS`, and use the field one release later";
-                    (Fault::Erased, format!("the last release would erase this field: {remedy}"))
+                    (Fault::Erased, format!("the last release would refuse a turn that erases this field: {remedy}"))
                 }
                 None if gains_field && self.way == Way::Forward => {
                     let remedy = "if that is its new name, add an `alias`";
@@ -144,6 +146,7 @@ impl Comparison {
             let text = match read.reading(name) {
                 Some(reading) => {
                     self.arguments(&place, variant.content(), reading.content());
+                    self.required_arguments(&place, variant.content(), reading.content());
                     continue;
                 }
                 None if variant.aliases.iter().any(|alias| read.members.contains_key(alias)) => self.renamed(),
@@ -151,7 +154,9 @@ impl Comparison {
                 None if read.accepts_others && variant.shape.is_scalar("nothing") => {
                     if self.erases {
                         let remedy = "raise `READS`, and use the variant one release later";
-                        let text = format!("the last release would store this variant as its `other`: {remedy}");
+                        let text = format!(
+                            "the last release would refuse a turn that stores this variant as its `other`: {remedy}"
+                        );
                         self.report(Fault::Erased, &place, text);
                     } else if self.way == Way::Forward {
                         self.report(Fault::Forward, &place, self.way.lacks("variant", &place));

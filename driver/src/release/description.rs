@@ -223,18 +223,20 @@ impl Release {
     }
 
     /// [`Release::check`] against a file, for a unit test. If the environment variable `PROCESS_HUB_RECORD_RELEASE` is
-    /// set, it writes this release's description to the file instead, and keeps that file's notes on removed parameters.
+    /// `1` or `true`, it writes this release's description to the file instead, and keeps that file's notes on removed
+    /// parameters.
     ///
     /// # Panics
     /// When the check finds a problem, a waiver such as [`Release::unused`] excuses nothing, or the file cannot be used.
     #[track_caller]
     pub fn assert_follows(&self, file: impl AsRef<Path>) {
         let file = file.as_ref();
-        let checked = match std::env::var_os(RECORD) {
-            Some(_) => self
-                .describe_after(&std::fs::read_to_string(file).unwrap_or_default())
-                .map_or_else(|problems| Ok(Err(problems)), |it| std::fs::write(file, it).map(Ok)),
-            None => std::fs::read_to_string(file).map(|last| self.check_with_leftovers(&last)),
+        let records = std::env::var_os(RECORD).is_some_and(|value| value == "1" || value == "true");
+        let checked = if records {
+            self.describe_after(&std::fs::read_to_string(file).unwrap_or_default())
+                .map_or_else(|problems| Ok(Err(problems)), |it| std::fs::write(file, it).map(Ok))
+        } else {
+            std::fs::read_to_string(file).map(|last| self.check_with_leftovers(&last))
         };
 
         match checked {

@@ -6,6 +6,7 @@ mod change;
 mod compare;
 mod confusion;
 mod description;
+mod fields;
 mod parameters;
 mod part;
 mod shape;
@@ -22,12 +23,13 @@ use serde::de::DeserializeOwned;
 pub use self::change::Change;
 #[doc(hidden)]
 pub use self::compare::{Fault, Finding, Way};
-use self::part::MovedPart;
 #[doc(hidden)]
-pub use self::part::{Answer, Part, Versions};
+pub use self::part::{Answer, EventPart, Part, Versions};
+use self::part::{Keeping, MovedPart};
 use self::shape::{Given, Samples};
 #[doc(hidden)]
 pub use self::values::Rewrite;
+use crate::Publisher;
 use crate::child::{Child, has_handover};
 
 /// The kinds of one release of your program. A program with durable kinds uses `durable::release::Release`, which takes
@@ -72,7 +74,7 @@ impl Release {
         Self::default()
     }
 
-    /// Adds an ordinary kind: its arguments, messages and replies, and the state of the macro's option `handover`.
+    /// Adds an ordinary kind: its arguments, messages and replies, and the events and the state that its macro declares.
     pub fn child<C: Child>(self) -> Self {
         let mut moved = MovedPart::default();
         C::__show_moved(&mut moved);
@@ -86,16 +88,30 @@ impl Release {
 
     /// Adds an ordinary kind whose own [`Child::prepare_handover`] returns `State::of` an `S`.
     pub fn child_with_state<C: Child, S: Serialize + DeserializeOwned>(self) -> Self {
-        self.ordinary::<C>(Some(Part::state::<S>()))
+        self.ordinary::<C>(Some(Part::state::<S>(Keeping::OwnCallbacks)))
+    }
+
+    /// Adds the events of an ordinary kind that implements [`Publisher`] by hand.
+    pub fn events<C: Child + Publisher>(mut self) -> Self {
+        self.parts.insert(format!("{}/event", C::KIND), Part::of::<C::Event>());
+        self
     }
 
     fn ordinary<C: Child>(self, state: Option<Part>) -> Self {
+        let mut event = EventPart::default();
+        C::__show_event(&mut event);
+
         let parts = [
             ("args", Part::args::<C>()),
             ("message", Part::encoded::<C::Message>(C::__MESSAGES, C::ENCODING)),
             ("reply", Part::encoded::<C::Reply>(&[], C::ENCODING)),
         ];
-        let parts = parts.into_iter().chain(state.map(|part| ("state", part)));
+        let state = state.map(|mut part| {
+            part.retired = C::RETIRED_FIELDS;
+            ("state", part)
+        });
+        let parts = parts.into_iter().chain(state);
+        let parts = parts.chain(event.0.map(|part| ("event", part)));
         self.with_parts(C::KIND, parts.map(|(name, part)| (format!("{}/{name}", C::KIND), part)))
     }
 
@@ -164,7 +180,8 @@ impl Release {
     }
 
     /// Confirms that the last release no longer writes a place, and that no such values are stored. For a field,
-    /// it accepts that the stored values are lost.
+    /// it accepts that the stored values are lost. It excuses no field for which a node would refuse a state: list that
+    /// one in [`Child::RETIRED_FIELDS`].
     pub fn retired(self, place: &str) -> Self {
         self.waive("retired", &[Fault::Forward], place)
     }

@@ -104,6 +104,15 @@ impl<'a> Method<'a> {
         Some(Self { shape, parameters, layout, arguments })
     }
 
+    /// A list can mark only its first argument, all but the last, or all.
+    fn marks_as_required(&self, at: usize) -> bool {
+        let last_required = self.arguments.iter().rposition(|argument| !argument.is_optional);
+        match (self.layout, last_required) {
+            (Layout::List, Some(last @ 1..)) => at <= last || at + 1 < self.arguments.len(),
+            _ => !self.arguments[at].is_optional,
+        }
+    }
+
     fn position_of(&self, name: &str) -> Option<usize> {
         self.arguments.iter().position(|argument| argument.name == name)
     }
@@ -155,6 +164,31 @@ impl Comparison {
                     self.report(Fault::Changed, &place, text);
                 }
             }
+        }
+    }
+
+    /// Reports the arguments of a method that the writer marks as required, and for which the reader has no parameter.
+    pub(super) fn required_arguments(&mut self, place: &str, written: Content<'_>, read: Content<'_>) {
+        let Some((written, read)) = Method::of(written).zip(Method::of(read)) else { return };
+        let (writer, reader) = self.names();
+        for (at, argument) in written.arguments.iter().enumerate() {
+            let is_taken = match (written.layout, read.shape.without_options()) {
+                (Layout::Map, Shape::Struct(fields)) if fields.reading(argument.name).is_some() => true,
+                (Layout::Map, _) if read.layout == Layout::Map => false,
+                _ => at < read.arguments.len(),
+            };
+            let is_struct_of_parameters = written.layout == Layout::Value && read.layout == Layout::Map;
+            if is_taken || is_struct_of_parameters || !written.marks_as_required(at) {
+                continue;
+            }
+
+            let remedy = match (argument.is_optional, self.way) {
+                (true, _) => "a method with the option `tuple` gains or loses one `Option` in a release",
+                (false, Way::Forward) => "make it an `Option` one release earlier",
+                (false, Way::Back) => "add it as an `Option`, or add a new method",
+            };
+            let text = format!("{writer} requires this argument, so {reader} refuses the message: {remedy}");
+            self.report(Fault::Changed, &format!("{place}.{}", argument.name), text);
         }
     }
 

@@ -31,13 +31,26 @@ pub struct Part {
     read: Read,
     pub(super) signatures: &'static [Signature],
     pub(super) answers: &'static [Answer],
-    /// Whether the type is a state or a row, which must not lose a field.
-    pub(super) is_kept: bool,
+    /// Only a state or a row has this. Those must not lose a field.
+    pub(super) keeping: Option<Keeping>,
+    /// The kind's `RETIRED_FIELDS`.
+    pub(super) retired: &'static [&'static str],
     /// Turns a value into bincode, if the kind writes that.
     pub(super) to_bincode: Option<ToBincode>,
     /// Whether the kind's `migrate_args` gets and converts a value. Only arguments have this.
     pub(super) is_migrated: Option<fn(&[u8]) -> bool>,
     pub(super) versions: Option<Arc<dyn Versions>>,
+}
+
+/// How a state or a row passes from one release to another.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Keeping {
+    /// By the macro's option `handover`.
+    Moved,
+    /// By callbacks that the test cannot run.
+    OwnCallbacks,
+    /// Through a store.
+    Stored,
 }
 
 /// The rules for a type whose values are stored with a version.
@@ -67,7 +80,7 @@ impl Part {
     ) -> Self {
         let rewrite: fn(&[u8], &[Signature]) -> _ = |bytes, signatures| {
             codec::decode_request::<T>(bytes, signatures)
-                .map(|value| encode_value(&value))
+                .map(|decoded| encode_value(&decoded.value))
                 .map_err(|error| error.to_string())
         };
         Self {
@@ -75,7 +88,8 @@ impl Part {
             read: Box::new(move |bytes| rewrite(bytes, signatures)),
             signatures,
             answers,
-            is_kept: false,
+            keeping: None,
+            retired: &[],
             to_bincode: None,
             is_migrated: None,
             versions: None,
@@ -86,13 +100,19 @@ impl Part {
     #[must_use]
     pub fn stored<T: Serialize + DeserializeOwned>(
         versions: Arc<dyn Versions>,
+        retired: &'static [&'static str],
         read: impl Fn(&[u8]) -> Result<Bytes, String> + Send + Sync + 'static,
     ) -> Self {
-        Self { read: Box::new(read), versions: Some(versions), ..Self::state::<T>() }
+        Self {
+            read: Box::new(read),
+            versions: Some(versions),
+            retired,
+            ..Self::state::<T>(Keeping::Stored)
+        }
     }
 
-    pub(super) fn state<T: Serialize + DeserializeOwned>() -> Self {
-        Self { is_kept: true, ..Self::of::<T>() }
+    pub(super) fn state<T: Serialize + DeserializeOwned>(keeping: Keeping) -> Self {
+        Self { keeping: Some(keeping), ..Self::of::<T>() }
     }
 
     pub(super) fn args<C: Child>() -> Self {
@@ -142,6 +162,16 @@ pub(super) struct MovedPart(pub(super) Option<Part>);
 
 impl MovedType for MovedPart {
     fn is<T: Serialize + DeserializeOwned>(&mut self) {
-        self.0 = Some(Part::state::<T>());
+        self.0 = Some(Part::state::<T>(Keeping::Moved));
+    }
+}
+
+/// Gets the part of a kind's events.
+#[derive(Debug, Default)]
+pub struct EventPart(pub Option<Part>);
+
+impl MovedType for EventPart {
+    fn is<T: Serialize + DeserializeOwned>(&mut self) {
+        self.0 = Some(Part::of::<T>());
     }
 }

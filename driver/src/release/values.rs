@@ -130,6 +130,49 @@ impl Recorded<'_> {
         ignored
     }
 
+    /// The [ignored](Recorded::ignored) fields that this release does not write either.
+    pub(super) fn removed(&self, rewrite: Rewrite<'_>) -> BTreeSet<String> {
+        let mut unwritten = BTreeSet::new();
+        for (old, new) in self.rewritten(rewrite) {
+            old.changes(Some(&new), &mut Vec::new(), &mut |path, _, counterpart| {
+                if counterpart.is_none() {
+                    unwritten.extend(self.follow(path).map(|(place, _)| place));
+                }
+            });
+        }
+
+        if unwritten.is_empty() {
+            unwritten
+        } else {
+            &unwritten & &self.ignored(rewrite)
+        }
+    }
+
+    /// Each readable value, before and after this release has written it again.
+    fn rewritten(&self, rewrite: Rewrite<'_>) -> Vec<(Tree, Tree)> {
+        let pair = |value: &Vec<u8>| Tree::of(value).zip(Tree::of(&rewrite(value).ok()?));
+        self.values.iter().filter_map(pair).collect()
+    }
+
+    /// The fields that this release adds to a value, and that the last release does not read. `counts` gets each
+    /// field's encoded value.
+    pub(super) fn added(&self, rewrite: Rewrite<'_>, counts: fn(&[u8]) -> bool) -> BTreeSet<String> {
+        let mut added = BTreeSet::new();
+        for (old, new) in self.rewritten(rewrite) {
+            new.changes(Some(&old), &mut Vec::new(), &mut |path, part, counterpart| {
+                if let (Some((Branch::Key(Tree::Text(name)), outer)), None) = (path.split_last(), counterpart)
+                    && let Some((place, shape)) = self.follow(outer)
+                    && !matches!(shape, Shape::Struct(of) | Shape::Enum(of) if of.reading(name).is_some())
+                    && counts(&encode_value(part))
+                {
+                    added.insert(format!("{place}.{name}"));
+                }
+            });
+        }
+
+        added
+    }
+
     /// The values that this release refuses, each at its outermost place that no readable value has.
     pub(super) fn unreadable(&self, rewrite: Rewrite<'_>) -> Vec<Problem> {
         let readable = self.values.iter().filter(|value| rewrite(value).is_ok());
@@ -150,11 +193,7 @@ impl Recorded<'_> {
     pub(super) fn lost(&self, rewrite: Rewrite<'_>, is_stored: bool) -> Vec<Problem> {
         let mut sources = BTreeMap::<_, Vec<_>>::new();
         let mut lost = BTreeSet::new();
-        let rewrites = self
-            .values
-            .iter()
-            .filter_map(|it| Tree::of(it).zip(Tree::of(&rewrite(it).ok()?)));
-        for (old, new) in rewrites {
+        for (old, new) in self.rewritten(rewrite) {
             sources.entry(new).or_default().push(old);
         }
 

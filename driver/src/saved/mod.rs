@@ -23,13 +23,6 @@ pub use process_hub_core::saved::{SavedPart, SavedState};
 pub(crate) use state::WriteResult;
 pub use state::{SavedStateStore, StateFile, StateFileError, StateWrite};
 
-// The former names. A trait can have no deprecated alias, so `StateStore` is a plain re-export.
-#[allow(deprecated, reason = "its old path")]
-pub use process_hub_core::saved::DurableState;
-/// Deprecated: use [`SavedStateStore`].
-#[doc(no_inline)]
-pub use state::SavedStateStore as StateStore;
-
 /// Storage for each hub's declared children (the children that should run).
 #[diagnostic::on_unimplemented(note = "the store of durable children belongs to a hub: pass it to `state_store`")]
 pub trait SavedStore: Send + Sync + 'static {

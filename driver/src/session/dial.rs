@@ -292,7 +292,7 @@ const MEMBER_SILENT_TEXT: &str = "the node that was at this address does not ans
 const CLOSED_TEXT: &str = "the connection closes without an answer: a proxy there has no running node behind it, or the node \
                       there has too many new connections";
 const UNSECURED_TEXT: &str = "the connection closes before it is secured: a proxy there has no running node behind it, or the \
-                         node there has too many new connections, or is an older build without TLS";
+                         node there has too many new connections";
 const TIMED_OUT_TEXT: &str = "the connection stays silent: a proxy there has no running node behind it, the node there has \
                          stalled, or another service listens there";
 

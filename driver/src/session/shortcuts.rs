@@ -7,7 +7,7 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::Time;
-use process_hub_core::driver::{Packet, QueuedMessage};
+use process_hub_core::driver::{Packet, Queued};
 use process_hub_core::shortcut::{Taken, Traffic};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -130,25 +130,23 @@ impl<'a> Receiver<'a> {
         let (handle, shortcut) = &*found;
         let shared = handle.shared();
         let mut waker = None;
-        let taken =
-            shortcut
-                .lock()
-                .receive(message, |id, sequence, kind, QueuedMessage { call, payload, trace, .. }| {
-                    let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
-                    let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
-                    let accepts =
-                        |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
-                    let pushed = shared
-                        .routes
-                        .deliver(id, sequence, now, envelope, node.mailbox_capacity, accepts);
-                    let Some(woken) = pushed else { return false };
-                    if let Some((witness, payload)) = seen {
-                        witness.delivered(hub, sequence, &payload);
-                    }
+        let taken = shortcut
+            .lock()
+            .receive(message, |id, sequence, kind, Queued { call, payload, trace, .. }| {
+                let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
+                let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
+                let accepts = |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
+                let pushed = shared
+                    .routes
+                    .deliver(id, sequence, now, envelope, node.mailbox_capacity, accepts);
+                let Some(woken) = pushed else { return false };
+                if let Some((witness, payload)) = seen {
+                    witness.delivered(hub, sequence, &payload);
+                }
 
-                    waker = woken;
-                    true
-                });
+                waker = woken;
+                true
+            });
 
         match taken? {
             Taken::Delivered => {

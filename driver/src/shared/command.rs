@@ -25,8 +25,10 @@ pub(crate) enum Command {
         sent_at: Time,
         ticket: Option<Ticket>,
         hold: Ticket,
-        mailbox_check: Option<MailboxCheck>,
-        answer: oneshot::Sender<Reply>,
+        /// The instance whose callback awaits the answer.
+        sender: Option<CurrentInstance>,
+        /// An `Err` is final: the handle must not send the message again.
+        answer: oneshot::Sender<Result<Reply, CallError>>,
     },
     /// Watch an instance.
     Monitor { hub: HubId, id: ChildId, pid: Pid, answer: oneshot::Sender<Result<AwaitedEnd, MonitorError>> },
@@ -58,13 +60,6 @@ pub(crate) enum Command {
     Account { hub: HubId, is_open: bool },
     /// Shut the node down at once.
     Shutdown,
-}
-
-/// Makes the driver check whether an instance sends to itself. A refused message gets no other answer.
-#[derive(Debug)]
-pub(crate) struct MailboxCheck {
-    pub(crate) sender: CurrentInstance,
-    pub(crate) refused: oneshot::Sender<CallError>,
 }
 
 /// Sends a request and waits for its reply. Once the request is sent, dropping the future does not cancel it.

@@ -10,7 +10,7 @@ mod self_wait;
 
 pub use hub::{Hub, OnBlocked};
 
-pub(crate) use command::{Command, MailboxCheck, ask, await_answer, leave_situation, submit};
+pub(crate) use command::{Command, ask, await_answer, leave_situation, submit};
 pub(crate) use hub::{HubShared, HubSlot, ReadinessObstacles};
 pub(crate) use monitor::{AwaitedEnd, OpenedWatch};
 pub(crate) use node::{NodeShared, ServiceStage};

@@ -43,8 +43,6 @@ pub(crate) struct NodeShared {
     pub(crate) map_seed: u64,
     pub(crate) mailbox_capacity: usize,
     pub(crate) has_store: bool,
-    /// Whether each hub turns handover on.
-    pub(crate) hands_over: bool,
     pub(crate) witness: Option<Arc<dyn Witness>>,
     pub(crate) stall_guard: StallGuard,
     pub(crate) read_budget: ReadBudget,

@@ -195,7 +195,7 @@ impl<C: Child> Context<C> {
         let updates = match hub {
             Some(hub) => updates(hub, from, inbox.clone()),
             None => {
-                let opened = await_hub(self.hub(), key.0.clone(), self.now() + HUB_TIMEOUT);
+                let opened = await_hub(self.hub(), key.0.clone(), self.node_time() + HUB_TIMEOUT);
                 let inbox = inbox.clone();
                 Box::pin(opened.map(|hub| updates_or_loss(hub, from, inbox)).flatten_stream())
             }

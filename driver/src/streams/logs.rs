@@ -38,8 +38,8 @@ pub(super) struct History {
 /// Links an instance to the others that share its numbers.
 #[derive(Debug, Default)]
 struct Lineage {
-    /// The position of each earlier instance at its snapshot, newest first. On an older release, such an instance may
-    /// have published more, under numbers that this instance uses for other events.
+    /// The position of each earlier instance at its snapshot, newest first. Such an instance may have resumed and
+    /// published more, under numbers that this instance uses for other events.
     ancestors: Vec<Position>,
     successor: Option<Box<Pid>>,
 }

@@ -249,7 +249,7 @@ impl<C: Child> TestChild<C> {
     fn deliver(&mut self, message: &C::Message, call: Option<CallKey>) {
         self.host.settle();
         assert_eq!(self.exit_reason(), None, "the instance has ended, and takes no message");
-        self.push(or_panic("the message cannot be sent", codec::encode(message, C::ENCODING)), call);
+        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call);
     }
 
     #[track_caller]

@@ -20,7 +20,8 @@ type Handler = Box<dyn FnMut(&[u8]) -> Result<Bytes, CallRefusal> + Send>;
 pub struct FakeChildren(BTreeMap<ChildId, (&'static str, Mutex<Handler>)>);
 
 impl FakeChildren {
-    /// Lets `handle` take the calls and casts to the child `id`. The sender gets an error as the hub's refusal.
+    /// Lets `handle` take the calls and casts to the child `id`. The sender gets an error as the hub's refusal, and
+    /// does not wait for room after `Overloaded`.
     ///
     /// # Panics
     /// When the id is invalid.
@@ -54,11 +55,15 @@ impl FakeChildren {
                 _ => Err(CallRefusal::NotFound(to.id().clone())),
             };
 
-            let _ = answer.send(if options.is_call {
-                Reply::Call(reply)
-            } else {
-                Reply::Cast(reply.map(drop))
+            // A refusal is final, so that a fake gets each message once.
+            let reply = reply.map(|reply| {
+                if options.is_call {
+                    Reply::Call(Ok(reply))
+                } else {
+                    Reply::Cast(Ok(()))
+                }
             });
+            let _ = answer.send(reply.map_err(Into::into));
         }
     }
 }

@@ -67,7 +67,6 @@ fn node_without_driver(
         map_seed: 7,
         mailbox_capacity,
         has_store: false,
-        hands_over: false,
         witness: None,
         stall_guard: Default::default(),
         read_budget: Default::default(),

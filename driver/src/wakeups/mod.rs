@@ -15,6 +15,7 @@ use process_hub_core::Time;
 use process_hub_core::driver::Reply;
 use tokio::sync::oneshot;
 
+use crate::error::CallError;
 use crate::runtime::{AnyRuntime, BoxFuture};
 use crate::wakeups::launcher::{Launcher, MAX_BURST};
 
@@ -41,6 +42,7 @@ enum Wakeup {
     Spawn(BoxFuture<()>),
     Wake(Waker),
     Reply(oneshot::Sender<Reply>, Reply),
+    Answer(oneshot::Sender<Result<Reply, CallError>>, Reply),
 }
 
 impl Wakeup {
@@ -50,6 +52,7 @@ impl Wakeup {
             Wakeup::Wake(waker) => waker.wake(),
             // It is no error if the caller has stopped waiting.
             Wakeup::Reply(answer, reply) => drop(answer.send(reply)),
+            Wakeup::Answer(answer, reply) => drop(answer.send(Ok(reply))),
         }
     }
 }
@@ -105,6 +108,11 @@ impl Wakeups {
 
     pub(crate) fn reply(&mut self, answer: oneshot::Sender<Reply>, reply: Reply) {
         self.pending.push(Wakeup::Reply(answer, reply));
+    }
+
+    /// Like [`Wakeups::reply`], for a message that has passed the driver.
+    pub(crate) fn answer(&mut self, answer: oneshot::Sender<Result<Reply, CallError>>, reply: Reply) {
+        self.pending.push(Wakeup::Answer(answer, reply));
     }
 
     /// Runs the wake-ups one by one.

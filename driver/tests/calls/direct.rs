@@ -90,7 +90,7 @@ async fn direct_calls_time_out_on_time() {
 async fn a_full_mailbox_rejects_calls() {
     let (node, _, child) = routed().await;
     for _ in 0..1_025 {
-        child.cast(Do::Sleep(60)).await.unwrap();
+        child.cast_or_drop(Do::Sleep(60)).await.unwrap();
     }
     assert_eq!(child.call(Do::Count(0)).await, Err(CallRefusal::Overloaded(id("p")).into()));
     assert_eq!(node.stats().mailbox_full, 1);
@@ -182,7 +182,7 @@ async fn a_handle_runs_no_method_of_another_kind() {
 
 #[tokio::test(start_paused = true)]
 async fn direct_routes_close_with_the_quorum() {
-    let partition: Partition = "static:2".parse().unwrap();
+    let partition: Partition = "static:2:startup_confirm=false".parse().unwrap();
     let mut nodes = cluster_of::<Probe>(&Network::default(), 2, HubConfig { partition, ..config() }).await;
     let host = nodes[0].1.get_or_start::<Probe>("p", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
@@ -200,7 +200,7 @@ async fn direct_routes_close_with_the_quorum() {
 #[tokio::test(start_paused = true)]
 async fn random_moves_lose_no_message_and_repeat_none() {
     for seed in 0..4 {
-        for migration in [Migration::hot_swap(), Migration::cold_swap()] {
+        for migration in [Migration::hot_swap().without_handover(), Migration::cold_swap().without_handover()] {
             assert_eq!(moves::lost_notes(migration.clone(), seed).await, 0, "seed {seed}, {migration}");
         }
     }

@@ -174,7 +174,7 @@ async fn only_calls_by_name_reach_the_next_instance() {
 async fn a_full_mailbox_rejects_calls() {
     let pair = Pair::plain().await;
     for _ in 0..1_025 {
-        pair.child.cast(Do::Work(60_000)).await.unwrap();
+        pair.child.cast_or_drop(Do::Work(60_000)).await.unwrap();
     }
     assert_eq!(pair.child.call(Do::Get).await, Err(CallRefusal::Overloaded(id("p")).into()));
     assert_eq!(pair.host.stats().mailbox_full, 1);
@@ -183,7 +183,7 @@ async fn a_full_mailbox_rejects_calls() {
 #[tokio::test(start_paused = true)]
 async fn shortcuts_close_with_the_quorum() {
     let network = Network::slow(Duration::from_millis(1));
-    let partition = "static:2".parse::<Partition>().unwrap();
+    let partition = "static:2:startup_confirm=false".parse::<Partition>().unwrap();
     let pair = Pair::new(&network, HubConfig { partition, ..config() }).await;
     network.stall(true);
     until("the hub is locked", || pair.hub.is_locked()).await;

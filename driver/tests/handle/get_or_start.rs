@@ -43,8 +43,11 @@ async fn concurrently_requested_children_start_once() {
 
 #[tokio::test(start_paused = true)]
 async fn children_start_once_under_other_strategies() {
-    for (option, value) in [("distribution", "load-balancer"), ("synchronization", "gossip"), ("partition", "static:2")]
-    {
+    for (option, value) in [
+        ("distribution", "load-balancer"),
+        ("synchronization", "gossip"),
+        ("partition", "static:2:startup_confirm=false"),
+    ] {
         let mut config = config();
         config.set(option, value).unwrap();
         each_runs_once(Network::slow(Duration::from_millis(3)), config, 50).await;

@@ -70,8 +70,8 @@ async fn filled(network: &Network, size: usize, config: HubConfig) -> Vec<(NodeH
 }
 
 fn migrations() -> [Migration; 5] {
-    let cold = Migration::cold_swap();
-    let hot = Migration::hot_swap();
+    let cold = Migration::cold_swap().without_handover();
+    let hot = Migration::hot_swap().without_handover();
     [cold.clone(), cold.with_handover(), hot.clone(), hot.with_handover(), Migration::Autonomous]
 }
 
@@ -174,7 +174,7 @@ async fn children_serve_until_the_handler_of_their_move_ends() {
 
 #[tokio::test(start_paused = true)]
 async fn handlers_of_a_join_precede_its_moves() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover()] {
+    for migration in [Migration::cold_swap().without_handover(), Migration::hot_swap().with_handover()] {
         let network = Network::default();
         let config = HubConfig { migration, ..config() };
         let nodes = filled(&network, 1, config.clone()).await;

@@ -43,7 +43,7 @@ impl Child for Touchy {
 
     async fn handle(&mut self, message: Picky, ctx: &mut Context<Self>) -> u8 {
         if message.0 == 1 {
-            ctx.interval(Duration::from_millis(10), || panic!("no message comes to mind"));
+            ctx.set_interval("tick", Duration::from_millis(10), Picky(13));
         }
         message.0
     }

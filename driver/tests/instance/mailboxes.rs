@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use driver::layer::Layer;
 use driver::prelude::*;
 use driver::{EndReason, NodeHandle};
 use futures_util::StreamExt;
@@ -137,7 +136,7 @@ async fn a_full_mailbox_refuses_calls_unless_their_sender_waits() {
 async fn casts_wait_for_room_in_order_and_until_their_timeout() {
     let (nodes, handled) = pair(true).await;
     for (_, hub) in &nodes {
-        let desk = ChildRef::with_backpressure(desk(hub).await).with_timeout(millis(300));
+        let desk = desk(hub).await.with_timeout(millis(300));
         for number in 0..50 {
             desk.cast(Job::Work(number, if number == 47 { 1_000 } else { 20 }))
                 .await
@@ -173,7 +172,7 @@ async fn waiting_casts_survive_moves_in_order() {
     let (nodes, handled) = pair(true).await;
 
     for (_, hub) in &nodes {
-        let desk = ChildRef::with_backpressure(desk(hub).await);
+        let desk = desk(hub).await;
         let send = async {
             for number in 0..200 {
                 desk.cast(Job::Work(number, 20)).await.unwrap();
@@ -195,17 +194,6 @@ async fn waiting_casts_survive_moves_in_order() {
         sleep(millis(500)).await;
         assert_eq!(handled.take(), Vec::from_iter(0..200));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn an_offer_keeps_its_written_form() {
-    let (nodes, _) = pair(true).await;
-    let offer = b"\xff\xc1\xfe\xff\x92\x81\xa5Child\xa1d\xc4\x01x"[..].into();
-    let answer = Layer::of(&nodes[0].1)
-        .call_node(&nodes[1].1.member().node, "offer", offer, IDLE)
-        .await
-        .unwrap();
-    assert_eq!(answer, b"\xff\xc1\xfe\xff\x81\xa3Err\x81\xa8NotFound\xa1d"[..]);
 }
 
 #[tokio::test(start_paused = true)]

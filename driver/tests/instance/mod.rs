@@ -3,6 +3,7 @@
 mod attached;
 mod background;
 mod blocked;
+mod casts;
 mod ends;
 mod kind_defaults;
 mod mailboxes;

@@ -80,12 +80,12 @@ async fn check_start_causes(migration: Migration) {
 
 #[tokio::test(start_paused = true)]
 async fn under_cold_swap() {
-    check_start_causes(Migration::cold_swap()).await;
+    check_start_causes(Migration::cold_swap().without_handover()).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn under_hot_swap() {
-    check_start_causes(Migration::hot_swap()).await;
+    check_start_causes(Migration::hot_swap().without_handover()).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -92,9 +92,10 @@ async fn moved(migration: Migration, start: Duration, moves: usize) -> (Vec<Node
 
 #[tokio::test(start_paused = true)]
 async fn a_quiet_lot_closes_on_time_after_many_moves_or_slow_starts() {
-    for (migration, start, moves) in
-        [(Migration::hot_swap(), Duration::ZERO, 100), (Migration::cold_swap(), SECOND * 3, 2)]
-    {
+    for (migration, start, moves) in [
+        (Migration::hot_swap().without_handover(), Duration::ZERO, 100),
+        (Migration::cold_swap().without_handover(), SECOND * 3, 2),
+    ] {
         let (nodes, lot, deadline) = moved(migration.with_handover(), start, moves).await;
         sleep_until(deadline - LATENCY * 3).await;
         assert_eq!(lot.call(Order::Read).await, Ok(vec![]));
@@ -109,7 +110,7 @@ async fn a_quiet_lot_closes_on_time_after_many_moves_or_slow_starts() {
 /// As in dapr/dapr#3512, where timers vanish without notice when their actor is relocated.
 #[tokio::test(start_paused = true)]
 async fn a_move_without_handover_counts_the_lost_timer() {
-    for migration in [Migration::hot_swap(), Migration::cold_swap()] {
+    for migration in [Migration::hot_swap().without_handover(), Migration::cold_swap().without_handover()] {
         let (nodes, ..) = moved(migration, Duration::ZERO, 1).await;
         sleep(SECOND).await;
         assert_eq!(nodes.iter().map(|node| node.stats().casts_dropped).sum::<u64>(), 1);

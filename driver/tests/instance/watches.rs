@@ -83,7 +83,7 @@ impl Child for Actor {
                 Act::Sleep(ms) => ctx.sleep(Duration::from_millis(ms)).await,
                 Act::End(number) if fate(number) == EndReason::Finished => ctx.stop(),
                 Act::End(number) => ctx.fail(ChildError::new(number.to_string())),
-                Act::EndSoon(number) => _ = ctx.send_after(Duration::from_millis(20), vec![Act::End(number)]),
+                Act::EndSoon(number) => ctx.set_timer("end", Duration::from_millis(20), vec![Act::End(number)]),
             }
         }
 

@@ -157,7 +157,7 @@ async fn open(network: &Network, name: &str, migration: &str, workshop: &Shared)
 
 #[tokio::test(start_paused = true)]
 async fn a_whole_leave_has_an_empty_account() {
-    for migration in ["cold:handover", "hot:handover", "cold"] {
+    for migration in ["cold:handover", "hot:handover", "cold:handover=false"] {
         let cluster = Cluster::with_taker(&Network::default(), migration, 5).await;
         cluster.cast(20, SECOND / 10, 0).await;
 

@@ -28,7 +28,7 @@ impl Migrate for CustomMigration {
     }
 
     fn way(&self, _: &ChildSpec) -> Migration {
-        Migration::cold_swap()
+        Migration::cold_swap().without_handover()
     }
 }
 
@@ -62,16 +62,18 @@ async fn children_move_despite_different_restart_limits() {
 #[tokio::test(start_paused = true)]
 async fn pending_settings_apply_once_other_nodes_leave() {
     log::listen();
-    let ((n1, first), (n2, second)) = two(config(), HubConfig { migration: Migration::hot_swap(), ..config() }).await;
-    let wish = vec![("migration".into(), "cold".into(), "hot".into())];
+    let ((n1, first), (n2, second)) =
+        two(config(), HubConfig { migration: Migration::hot_swap().without_handover(), ..config() }).await;
+    let wish = vec![("migration".into(), "cold:handover=false".into(), "hot:handover=false".into())];
     assert_eq!(first.operator().settings().waiting, [(n2.member().node.clone(), wish)].into());
-    let lines = log::about("settings wait (migration from cold to hot), because other settings are wished by n1");
+    let change = "migration from cold:handover=false to hot:handover=false";
+    let lines = log::about(&format!("settings wait ({change}), because other settings are wished by n1"));
     assert!(lines.len() == 1 && lines[0].starts_with("WARN"), "{lines:?}");
 
     assert_eq!(n1.try_leave(SOON).await, Ok(0));
     until("it is effective", || second.operator().settings().effective == second.config().shared_fields()).await;
     assert_eq!(second.children().local().running().len(), 50);
-    assert_eq!(log::about("settings have changed: migration from cold to hot").len(), 1);
+    assert_eq!(log::about(&format!("settings have changed: {change}")).len(), 1);
 
     second.operator().change_setting("migration", "cold:handover").await.unwrap();
     assert!(
@@ -87,7 +89,8 @@ async fn pending_settings_apply_once_other_nodes_leave() {
 async fn incompatible_nodes_report_their_differences() {
     log::listen();
     let ((n1, first), (n2, second)) = incompatible_pair().await;
-    for (hub, other, ours, theirs) in [(&first, &n2, "custom own v1", "cold"), (&second, &n1, "cold", "custom own v1")]
+    for (hub, other, ours, theirs) in
+        [(&first, &n2, "custom own v1", "cold:handover=false"), (&second, &n1, "cold:handover=false", "custom own v1")]
     {
         let [mismatch] = &*hub.operator().mismatches() else { panic!("{:?}", hub.operator().mismatches()) };
         assert_eq!(mismatch.member.node, other.member().node);
@@ -98,7 +101,9 @@ async fn incompatible_nodes_report_their_differences() {
     assert!(matches!(&why[..], [Obstacle::OtherSettings { node, .. }] if *node == n2.member().node), "{why:?}");
 
     let warnings = log::about("do not share this hub");
-    for words in ["migration is cold here and custom own v1 there", "migration is custom own v1 here and cold there"] {
+    for words in
+        ["is cold:handover=false here and custom own v1 there", "is custom own v1 here and cold:handover=false there"]
+    {
         let lines = warnings.iter().filter(|line| line.contains(words));
         assert!(
             lines.clone().all(|line| line.starts_with("ERROR")) && (1..=2).contains(&lines.count()),

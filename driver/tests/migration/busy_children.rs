@@ -46,7 +46,7 @@ enum Act {
     Pass(String, u32),
     Call(String),
     Cast(String),
-    PlainCast(String),
+    CastOrDrop(String),
     CallGroup,
     /// Works for 200 ms first.
     Later(Box<Act>),
@@ -93,13 +93,13 @@ impl Busy {
             Act::Pass(to, left) => {
                 ctx.sleep(50 * MS).await;
                 let next = Act::Pass(ctx.id().to_string(), left - 1);
-                if let Err(error) = ChildRef::with_backpressure(child(&to)).cast(next).await {
+                if let Err(error) = child(&to).cast(next).await {
                     note(error.to_string());
                 }
             }
             Act::Call(to) => note(format!("{:?}", child(&to).call(Act::Count).await)),
-            Act::Cast(to) => note(format!("{:?}", ChildRef::with_backpressure(child(&to)).cast(Act::Work(MS)).await)),
-            Act::PlainCast(to) => note(format!("{:?}", child(&to).cast(Act::Work(MS)).await)),
+            Act::Cast(to) => note(format!("{:?}", child(&to).cast(Act::Work(MS)).await)),
+            Act::CastOrDrop(to) => note(format!("{:?}", child(&to).cast_or_drop(Act::Work(MS)).await)),
             Act::CallGroup => {
                 let replies = hub.children().group::<Busy>().call(Act::Count).await;
                 note(format!("{} errors", replies.errors().count()));
@@ -257,10 +257,7 @@ impl Pair {
     }
 
     async fn cast(&self, number: usize, act: Act) {
-        ChildRef::with_backpressure(self.children[number].clone())
-            .cast(act)
-            .await
-            .unwrap();
+        self.children[number].cast(act).await.unwrap();
     }
 
     /// Leaves without a loss, and returns how long that took.
@@ -358,7 +355,7 @@ async fn a_long_callback_holds_up_no_other_move() {
 
 #[tokio::test(start_paused = true)]
 async fn children_that_pass_confirmed_casts_do_not_block_their_move() {
-    for migration in handovers().into_iter().chain([Migration::cold_swap()]) {
+    for migration in handovers().into_iter().chain([Migration::cold_swap().without_handover()]) {
         let pair = Pair::new(migration.clone(), 2).await;
         pair.cast(0, Act::Pass("c1".into(), 40)).await;
         pair.cast(1, Act::Pass("c0".into(), 40)).await;
@@ -390,14 +387,14 @@ async fn a_cast_does_not_wait_for_a_successor_that_waits_for_the_sender() {
     let call = Act::Call("c0".into());
     let [cold, hot] = handovers();
     let cases = [
-        (Migration::cold_swap(), call.clone()),
+        (Migration::cold_swap().without_handover(), call.clone()),
         (cold.clone(), call.clone()),
         (cold, Act::InAccept(call.clone().into())),
         (hot, Act::InAccept(call.into())),
     ];
 
     for (migration, in_start) in cases {
-        for cast in [Act::Cast, Act::PlainCast] {
+        for cast in [Act::Cast, Act::CastOrDrop] {
             let mut pair = Pair::new(migration.clone(), 1).await;
             pair.add(in_start.clone()).await;
 
@@ -411,12 +408,12 @@ async fn a_cast_does_not_wait_for_a_successor_that_waits_for_the_sender() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cast_does_not_wait_for_a_first_start_that_waits_for_the_sender() {
-    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
 
     // Some of these children start beside the sender, and some on the other node.
     for number in 0..8 {
         let name = format!("new{number}");
-        pair.cast(0, Act::Later(Act::PlainCast(name.clone()).into())).await;
+        pair.cast(0, Act::Later(Act::CastOrDrop(name.clone()).into())).await;
         let child = pair.hub.get_or_start::<Busy>(name, Some(Act::Call("c0".into()))).await.unwrap();
 
         assert_eq!(notes(), ["Ok(())", "Ok(0)"]);
@@ -537,7 +534,7 @@ async fn get_or_start_that_is_under_way_fails_at_once_when_all_nodes_leave() {
 
 #[tokio::test(start_paused = true)]
 async fn a_call_to_the_own_name_in_stop_does_not_wait_for_the_successor() {
-    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
     pair.cast(0, Act::InStop(Act::Call("c0".into()).into())).await;
     pair.leave().await;
     assert!(matches!(&notes()[..], [call, _] if call.contains("would wait for itself")));
@@ -556,7 +553,7 @@ async fn a_call_from_stop_to_the_successor_follows_an_earlier_cast() {
 
 #[tokio::test(start_paused = true)]
 async fn a_cast_is_kept_for_a_busy_child_that_stops_without_handover() {
-    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
     pair.cast(0, Act::Work(3 * S)).await;
 
     let cast = async {
@@ -599,7 +596,7 @@ async fn a_queued_call_from_stop_fails_at_once_when_the_successor_crashes() {
 #[tokio::test(start_paused = true)]
 async fn an_awaited_stop_of_the_own_child_fails_and_takes_effect() {
     for end in [OwnEnd::Stop, OwnEnd::SubmittedStop] {
-        let pair = Pair::new(Migration::cold_swap(), 1).await;
+        let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
         pair.cast(0, Act::InStop(Act::Count.into())).await;
         pair.children[0].call(Act::Await(end)).await.unwrap();
 
@@ -629,7 +626,7 @@ async fn an_awaited_move_of_the_own_child_fails_and_takes_effect() {
 
 #[tokio::test(start_paused = true)]
 async fn a_start_cannot_await_its_own_move_even_without_handover() {
-    let pair = Pair::new(Migration::hot_swap(), 0).await;
+    let pair = Pair::new(Migration::hot_swap().without_handover(), 0).await;
     pair.taker.operator().cordon().await.unwrap();
     sleep(S).await;
 
@@ -642,7 +639,7 @@ async fn a_start_cannot_await_its_own_move_even_without_handover() {
 
 #[tokio::test(start_paused = true)]
 async fn a_hot_swap_without_handover_can_be_awaited_by_its_child() {
-    let pair = Pair::new(Migration::hot_swap(), 1).await;
+    let pair = Pair::new(Migration::hot_swap().without_handover(), 1).await;
     pair.children[0]
         .call(Act::Await(OwnEnd::Migrate("n2".parse().unwrap())))
         .await
@@ -666,14 +663,14 @@ async fn a_child_cannot_await_its_own_start() {
 #[tokio::test(start_paused = true)]
 async fn awaiting_the_own_end_is_logged() {
     log::listen();
-    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
     pair.children[0].call(Act::Await(OwnEnd::Watch)).await.unwrap();
     assert_eq!(log::about("needs the callback's own end").len(), 1);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_callback_never_waits_for_room_in_its_own_sender() {
-    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
     pair.children[0].call(Act::FloodSelf).await.unwrap();
     sleep(S).await;
     assert_eq!(pair.count(0).await, 20_000);
@@ -707,7 +704,7 @@ async fn a_join_reports_the_handlers_that_it_kills() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stop_reports_its_killed_callback_but_not_its_tasks() {
-    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
     pair.cast(0, Act::Task(600 * S)).await;
     pair.cast(0, Act::Work(8 * S)).await;
     pair.hub.stop_child(id("c0")).await.unwrap().unwrap();
@@ -736,7 +733,7 @@ async fn tasks_share_the_grace_of_a_handover() {
 
 #[tokio::test(start_paused = true)]
 async fn a_move_without_handover_reports_its_tasks() {
-    let pair = Pair::new(Migration::cold_swap(), 1).await;
+    let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
     pair.cast(0, Act::Task(600 * S)).await;
     assert_eq!(pair.hub.operator().drain(S).await, Ok(0));
     assert_eq!(pair.cut_off(), (0, 1));

@@ -52,7 +52,11 @@ impl Child for Worker {
 }
 
 fn waiting_migrations() -> [Migration; 3] {
-    [Migration::cold_swap(), Migration::cold_swap().with_handover(), Migration::hot_swap().with_handover()]
+    [
+        Migration::cold_swap().without_handover(),
+        Migration::cold_swap().with_handover(),
+        Migration::hot_swap().with_handover(),
+    ]
 }
 
 /// Returns two nodes, the child's host first, and the child, which is busy with a job that lasts `takes`.
@@ -108,7 +112,7 @@ async fn busy_children_defer_moves_within_the_limit() {
 #[tokio::test(start_paused = true)]
 async fn leaves_await_busy_children_until_the_deadline() {
     for (deadline, took, left) in [(20, 12, 0), (5, 5, 1)] {
-        let (nodes, _) = busy(Migration::cold_swap(), Duration::from_secs(12)).await;
+        let (nodes, _) = busy(Migration::cold_swap().without_handover(), Duration::from_secs(12)).await;
         let leave = async { assert_eq!(nodes[0].0.leave(Duration::from_secs(deadline)).await, Ok(left)) };
         assert!((took..=took + 1).contains(&seconds(leave).await));
     }
@@ -155,9 +159,9 @@ async fn cancelled_moves_reset_the_deferral() {
 
 #[tokio::test(start_paused = true)]
 async fn stops_and_overlapping_moves_ignore_deferrals() {
-    let (nodes, _) = busy(Migration::cold_swap(), LONG).await;
+    let (nodes, _) = busy(Migration::cold_swap().without_handover(), LONG).await;
     assert_eq!(seconds(nodes[0].1.stop_child(id("w"))).await, 0);
-    for migration in [Migration::hot_swap(), Migration::Autonomous] {
+    for migration in [Migration::hot_swap().without_handover(), Migration::Autonomous] {
         let (nodes, _) = busy(migration, LONG).await;
         assert_eq!(seconds(nodes[0].1.operator().drain(LONG)).await, 0);
     }

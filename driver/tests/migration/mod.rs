@@ -5,6 +5,7 @@ mod busy_children;
 mod crossings;
 mod defer_move;
 mod handover;
+mod moments;
 mod moving_mailboxes;
 mod outages;
 mod survival;

@@ -97,17 +97,12 @@ struct Cluster {
 impl Cluster {
     /// Three nodes with the child `c`, which runs on the first.
     async fn new(migration: Migration, mailbox: usize) -> Self {
-        Self::with_protocol(migration, mailbox, driver::core::wire::PROTOCOL).await
-    }
-
-    async fn with_protocol(migration: Migration, mailbox: usize, protocol: u16) -> Self {
         let network = Network::slow(millis(2));
         let office = Shared::default();
         let mut nodes = Vec::new();
         for name in ["n1", "n2", "n3"] {
             let mut options = options(name, &["n1"]);
             options.mailbox_capacity = mailbox;
-            options.max_protocol = protocol;
 
             let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
             let hub = node.hub(HubConfig { migration: migration.clone(), ..config() });
@@ -192,7 +187,7 @@ fn hot() -> Migration {
 }
 
 fn ordered_migrations() -> [Migration; 3] {
-    [hot(), Migration::cold_swap().with_handover(), Migration::cold_swap()]
+    [hot(), Migration::cold_swap().with_handover(), Migration::cold_swap().without_handover()]
 }
 
 #[tokio::test(start_paused = true)]
@@ -223,7 +218,7 @@ async fn a_mailbox_larger_than_a_links_queue_arrives_ahead_of_a_newer_call() {
 
 #[tokio::test(start_paused = true)]
 async fn a_long_mailbox_outlasts_each_move_without_handover_and_a_panic() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap()] {
+    for migration in [Migration::cold_swap().without_handover(), Migration::hot_swap().without_handover()] {
         let cluster = Cluster::new(migration, 10_000).await;
         fill(cluster.plain(0), Job::PauseAndPanic, 4_000, 0).await;
         cluster.assert_handled(4_000).await;
@@ -236,7 +231,7 @@ async fn a_long_mailbox_outlasts_each_move_without_handover_and_a_panic() {
 #[tokio::test(start_paused = true)]
 async fn a_mailbox_outlasts_a_slow_start_even_if_its_node_leaves() {
     for leaves in [false, true] {
-        let cluster = Cluster::new(Migration::cold_swap(), 1_024).await;
+        let cluster = Cluster::new(Migration::cold_swap().without_handover(), 1_024).await;
         fill(cluster.plain(0), Job::Pause, 100, 0).await;
         cluster.office.lock().unwrap().start_time = millis(6_000);
 
@@ -388,22 +383,6 @@ async fn casts_to_a_pid_stay_behind_and_a_stop_ends_the_mailbox() {
     cluster.nodes[0].1.stop_child(id("c")).await.unwrap().unwrap();
     cluster.nodes[0].1.get_or_start::<Clerk>("c", ()).await.unwrap();
     assert_eq!((cluster.handled().await.len(), cluster.total("casts_dropped")), (0, 7));
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_move_under_protocol_7_counts_its_losses() {
-    let cluster = Cluster::with_protocol(hot(), 1_024, 7).await;
-    fill(cluster.plain(1), note(0), 5, 0).await;
-    cluster.assert_handled(6).await;
-
-    // An embedded node takes no offers.
-    Layer::of(&cluster.nodes[0].1).serve("offer", |_, _, responder| responder.fail(ChildError::new("no such service")));
-    fill(cluster.plain(1), note(0), 5, 0).await;
-    cluster.assert_handled(6).await;
-    fill(cluster.plain(0), Job::Pause, 300, 64 << 10).await;
-    cluster.migrate(1).await;
-    assert_eq!(cluster.handled().await.len() as u64 + cluster.total("casts_dropped"), 300);
-    assert_eq!(cluster.reported_causes(), ["link"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,7 +60,7 @@ impl Subject {
 
     fn equip(&mut self, ctx: &mut Context<Self>) {
         ctx.set_timer("t", LONG, Order::Note("named timers".into()));
-        ctx.send_after(LONG, Order::Note("unnamed timers".into()));
+        ctx.run_after(LONG, |_, ctx| note(ctx, "unnamed timers"));
         ctx.attach_task(ctx.sleep(LONG), |_, (), ctx| note(ctx, "attached streams and tasks"));
         ctx.attach_messages(stream::once(ctx.sleep(LONG).map(|()| Order::Note("attached streams and tasks".into()))));
 
@@ -203,7 +203,11 @@ fn ready_updates(subscription: &mut Subscription<()>) -> Vec<Update<()>> {
 
 /// Without `defers`, the child replies at once, so that no deferred reply holds a move up for the tasks.
 async fn run(event: Event, is_hot: bool, defers: bool) -> Seen {
-    let swap = if is_hot { Migration::hot_swap() } else { Migration::cold_swap() };
+    let swap = if is_hot {
+        Migration::hot_swap().without_handover()
+    } else {
+        Migration::cold_swap().without_handover()
+    };
     let notes = Notes::default();
     let mut nodes = three(if event == Event::MoveWithout { swap } else { swap.with_handover() }, &notes).await;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use driver::prelude::*;
 use driver::testing::TestChild;
 
-use crate::support::log;
+use crate::support::{Network, cluster_of, config, log};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -19,17 +19,19 @@ impl Child for Tally {
     type Reply = ();
 
     async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        ctx.send_after(HOUR, ());
+        ctx.run_after(HOUR, |_, _| {});
         Ok(Self(0))
     }
 
     async fn begin_serving(&mut self, _: driver::ServeCause, ctx: &mut Context<Self>) {
         if ctx.id().as_str() == "eager" {
-            ctx.send_after(HOUR, ());
+            ctx.run_after(HOUR, |_, _| {});
         }
     }
 
     async fn handle(&mut self, (): (), ctx: &mut Context<Self>) {
+        ctx.run_after(HOUR, |_, _| {});
+        ctx.run_every(HOUR, |_, _| {});
         for _ in 0..10 {
             ctx.spawn(async {}, |tally, (), _| tally.0 += 1);
         }
@@ -45,30 +47,33 @@ impl Child for Tally {
     }
 }
 
-#[test]
-fn only_a_one_shot_timer_that_was_set_later_gets_a_warning() {
-    log::listen();
-    let mut tally = TestChild::<Tally>::start("t", ());
-    for (is_one_shot, warnings) in [(false, 0), (false, 0), (true, 1), (true, 0)] {
-        tally.with(move |_, ctx| {
-            if is_one_shot {
-                ctx.send_after(HOUR, ())
-            } else {
-                ctx.interval(HOUR, || ())
-            }
-        });
-
-        tally.advance(Duration::from_secs(2));
-        tally.hand_over().unwrap();
-        assert_eq!(log::about("a move has dropped a timer").len(), warnings);
+/// Moves a new tally to the other node after its messages, and returns how many losses the nodes have counted.
+async fn losses_in_a_move(name: &str, messages: usize) -> u64 {
+    let config = HubConfig { migration: Migration::hot_swap().with_handover(), ..config() };
+    let nodes = cluster_of::<Tally>(&Network::default(), 2, config).await;
+    let tally = nodes[0].1.get_or_start::<Tally>(name, ()).await.unwrap();
+    for _ in 0..messages {
+        tally.call(()).await.unwrap();
     }
+
+    let host = tally.pid().unwrap().node;
+    let (_, other) = nodes.iter().find(|(node, _)| node.member().node != host).unwrap();
+    other.operator().migrate(tally.id(), &other.member().node, HOUR).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    nodes.iter().map(|(node, _)| node.stats().casts_dropped).sum()
 }
 
-#[test]
-fn a_one_shot_timer_of_begin_serving_gets_the_warning() {
+#[tokio::test(start_paused = true)]
+async fn a_move_counts_the_one_shot_timers_that_were_set_after_start() {
     log::listen();
-    TestChild::<Tally>::start("eager", ()).hand_over().unwrap();
-    assert_eq!(log::about("a move has dropped a timer").len(), 1);
+    assert_eq!(losses_in_a_move("t", 0).await, 0);
+    assert_eq!(losses_in_a_move("t", 2).await, 2);
+    assert_eq!(log::about("in place of `run_after`").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_counts_a_one_shot_timer_of_begin_serving() {
+    assert_eq!(losses_in_a_move("eager", 0).await, 1);
 }
 
 #[test]

@@ -87,10 +87,10 @@ fn local(hub: &Hub) -> Vec<ChildId> {
 async fn children_wait_for_their_lost_node() {
     let settings: [&[_]; 6] = [
         &[],
-        &[("migration", "hot")],
+        &[("migration", "hot:handover=false")],
         &[("migration", "hot:handover")],
         &[("migration", "autonomous")],
-        &[("partition", "static:2")],
+        &[("partition", "static:2:startup_confirm=false")],
         &[("redundancy", "replication:2")],
     ];
 

@@ -16,7 +16,7 @@ use crate::reporting::symptoms::checks;
 use crate::support::{Ask, Counter, Network, config, id, log, node, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
-const HOT: Migration = Migration::hot_swap();
+const HOT: Migration = Migration::hot_swap().without_handover();
 const LOTS: usize = 12;
 
 /// How the lots behave on one node.
@@ -164,7 +164,7 @@ async fn halts(hub: &Hub, span: Duration) {
 }
 
 fn swaps() -> [Migration; 2] {
-    [HOT, Migration::cold_swap()]
+    [HOT, Migration::cold_swap().without_handover()]
 }
 
 fn always_panics() -> Release {
@@ -410,7 +410,9 @@ async fn a_bad_release_that_restarts_halts_the_rollout_again() {
 
 #[tokio::test(start_paused = true)]
 async fn a_new_kind_starts_on_the_one_node_that_has_it() {
-    for swap in [HOT, Migration::cold_swap(), Migration::hot_swap().with_handover(), Migration::Autonomous] {
+    for swap in
+        [HOT, Migration::cold_swap().without_handover(), Migration::hot_swap().with_handover(), Migration::Autonomous]
+    {
         let network = Network::default();
         let config = HubConfig { migration: swap.clone(), ..config() };
         let mut hubs = Vec::new();
@@ -439,7 +441,7 @@ async fn a_new_kind_starts_on_the_one_node_that_has_it() {
 /// In <https://github.com/dotnet/orleans/issues/1872>, too, an upgrade left the states unreadable.
 #[tokio::test(start_paused = true)]
 async fn a_field_without_a_default_halts_the_rollout_and_loses_nothing() {
-    for swap in [HOT, Migration::cold_swap()] {
+    for swap in [HOT, Migration::cold_swap().without_handover()] {
         let network = Network::default();
         let (old, n2, new) = rollout(&network, &swap, Release::NewField).await;
         halts(&new, MINUTE).await;
@@ -511,7 +513,7 @@ async fn a_failed_begin_serving_damages_neither_the_state_nor_the_mailbox() {
 
 #[tokio::test(start_paused = true)]
 async fn undecodable_timers_of_a_kind_without_state_halt_the_rollout() {
-    for swap in [HOT, Migration::cold_swap()] {
+    for swap in [HOT, Migration::cold_swap().without_handover()] {
         let network = Network::default();
         let (_, old) = open(&network, "n1", &swap, Release::Sound).await;
         old.start_children((0..20).map(|n| ChildSpec::of::<Bell>(format!("bell{n}"), ()).unwrap()))

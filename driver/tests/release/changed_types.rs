@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::support::{Network, config, id, node, until};
 
 const SOON: Duration = Duration::from_secs(20);
-const HOT: Migration = Migration::hot_swap();
+const HOT: Migration = Migration::hot_swap().without_handover();
 
 /// The first release. In each release, one type serves as the child, its arguments, its reply and its state.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -205,7 +205,7 @@ async fn all_count_to(hub: &Hub, total: u32) {
 #[tokio::test(start_paused = true)]
 #[ignore = "long"]
 async fn children_stay_if_owner_cannot_read_arguments() {
-    let cold = Migration::cold_swap();
+    let cold = Migration::cold_swap().without_handover();
     for migration in [HOT.with_handover(), HOT, cold.clone().with_handover(), cold] {
         let network = Network::default();
         let (_n1, old) = open::<First>(&network, "n1", &migration).await;

@@ -1,4 +1,4 @@
-//! A successor reports the fields of its state that it has ignored.
+//! A successor refuses a state with a renamed field, and reports the other fields that it drops.
 
 use driver::Runtime;
 use driver::layer::Layer;
@@ -26,6 +26,7 @@ struct Item {
 
 impl Child for Cart {
     const KIND: &'static str = "cart";
+    const RETIRED_FIELDS: &'static [&'static str] = &["points"];
     type Args = ();
     type Message = ();
     type Reply = ();
@@ -41,7 +42,7 @@ impl Child for Cart {
     }
 
     async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
-        #[derive(Deserialize)]
+        #[derive(Serialize, Deserialize)]
         struct Part {}
 
         // A look at a part of the state loses nothing.
@@ -57,7 +58,7 @@ fn findings(cart: &mut TestChild<Cart>) -> Vec<(String, String)> {
 }
 
 #[test]
-fn renamed_fields_get_a_finding_and_one_warning() {
+fn the_added_fields_of_a_later_release_get_a_finding_and_one_warning() {
     log::listen();
     let mut cart = TestChild::<Cart>::start("c", ());
     let aliased = serde_json::json!({ "lines": [{ "name": "tea" }], "sum": 3 });
@@ -65,7 +66,7 @@ fn renamed_fields_get_a_finding_and_one_warning() {
     cart.hand_over().unwrap();
     assert_eq!((findings(&mut cart), log::about(WARNING)), (vec![], vec![]));
 
-    let old = serde_json::json!({ "coupon": 7, "total": 90 });
+    let old = serde_json::json!({ "voucher": 1, "lines": [], "sum": 3, "coupon": 7, "total": 90 });
     for warnings in [1, 0] {
         cart.hand_over_state(State::of(&old).unwrap()).unwrap();
         assert_eq!(log::about(WARNING).len(), warnings);
@@ -76,11 +77,21 @@ fn renamed_fields_get_a_finding_and_one_warning() {
 }
 
 #[test]
-fn a_nested_field_is_reported_although_another_read_has_skipped_its_parent() {
+fn a_renamed_field_is_refused_although_another_read_has_skipped_its_parent() {
     let mut cart = TestChild::<Cart>::start("c", ());
     let old = serde_json::json!({ "items": [{ "name": "tea", "price": { "cents": 5 } }] });
+    let error = cart.hand_over_state(State::of(&old).unwrap()).unwrap_err().to_string();
+
+    for words in ["a value in `price`", "`#[serde(alias)]`", "the label `retired:cart.price`", "`RETIRED_FIELDS`"] {
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[test]
+fn a_retired_field_is_dropped_without_a_finding() {
+    let mut cart = TestChild::<Cart>::start("c", ());
+    let old = serde_json::json!({ "points": 7, "sum": 3 });
     cart.hand_over_state(State::of(&old).unwrap()).unwrap();
 
-    let problem = "cart `c` has ignored these fields of its state: price";
-    assert_eq!(findings(&mut cart), [("fields_ignored".into(), problem.into())]);
+    assert_eq!((cart.with(|cart, _| cart.sum), findings(&mut cart)), (3, vec![]));
 }

@@ -216,7 +216,7 @@ impl driver::Child for Homesick {
 #[tokio::test(start_paused = true)]
 async fn aborted_moves_are_not_logged_as_moves() {
     log::listen();
-    for migration in [Migration::cold_swap(), Migration::cold_swap().with_handover()] {
+    for migration in [Migration::cold_swap().without_handover(), Migration::cold_swap().with_handover()] {
         let network = Network::default();
         let config = HubConfig { migration, ..config() };
         let nodes = cluster_of::<Homesick>(&network, 1, config.clone()).await;

@@ -93,7 +93,11 @@ pub async fn node(network: &Network, name: &str, join: &[&str]) -> NodeHandle {
 
 /// The default configuration of the hub `demo`.
 pub fn config() -> HubConfig {
-    HubConfig::new(HubId::new("demo").unwrap())
+    // A test that needs handover turns it on.
+    HubConfig {
+        migration: driver::Migration::cold_swap().without_handover(),
+        ..HubConfig::new(HubId::new("demo").unwrap())
+    }
 }
 
 /// Opens the hub `demo` on a node, with the kind `Counter`.

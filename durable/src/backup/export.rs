@@ -31,8 +31,8 @@ const ATTEMPTS: usize = 32;
 #[non_exhaustive]
 pub struct RecordPage {
     /// The records for [`Archive::import`]. A child with many rows has several, which may continue on the next page.
-    /// Deleted children are included, and stored events only [in a move](Archive::with_events). Once all nodes speak
-    /// protocol 6, a record can be imported only under its own kind and id.
+    /// Deleted children are included, and stored events only [in a move](Archive::with_events). A record
+    /// can be imported only under its own kind and id.
     pub records: Vec<(ChildId, Bytes)>,
     /// The children that are left out, because their records are damaged or half imported.
     pub unreadable: Vec<ChildId>,
@@ -102,7 +102,6 @@ impl Archive {
         let mut page = RecordPage::default();
         let mut bytes = 0;
         let is_late = self.timer();
-        let seals = self.terms().mark >= crate::machine::Mark::Six;
         let cursor = |id: &ChildId, mark| Some(encode_value(&Cursor(id.clone(), mark)));
         let mut unread = ids.as_slice();
         let mut largest = 0;
@@ -138,8 +137,7 @@ impl Archive {
 
                 bytes += record.len();
                 largest = record.len().max(largest);
-                page.records
-                    .push((id.clone(), if seals { seal(kind, id.as_str(), &record) } else { record }));
+                page.records.push((id.clone(), seal(kind, id.as_str(), &record)));
                 page.digest = page.digest.wrapping_add(if rest.is_none() { digest(id, version) } else { 0 });
 
                 if rest.is_some() || bytes >= PAGE_BYTES || (is_alone || ids.last() == Some(id)) && is_late() {
@@ -180,7 +178,7 @@ impl Archive {
         Ok(VersionPage { next, ..page })
     }
 
-    /// One page of an export in the record formats 1 and 2.
+    /// One page of an export in which each child is one record.
     pub(crate) async fn export_plain(&self, kind: &str, after: Option<&ChildId>) -> Result<ExportPage, DurableError> {
         let ListPage { ids, next } = self.list(kind, after, PAGE_IDS).await?;
         let is_late = self.timer();
@@ -315,9 +313,7 @@ impl Archive {
                     return Err(too_large());
                 }
 
-                whole.keys.drop_origins();
-                whole.outbox.unmark_asks();
-                let End::More(mark) = end else { return Ok(Some(whole.folded().encode(false))) };
+                let End::More(mark) = end else { return Ok(Some(whole.folded().encode())) };
                 start = mark;
             }
             found = self.load(kind, std::slice::from_ref(id)).await?.pop().flatten();

@@ -119,13 +119,6 @@ impl Archive {
     ) -> Result<Vec<(ChildId, Part)>, DurableError> {
         self.require_kind(kind).await?;
 
-        // A hub that has just started may not have enabled format 3 yet.
-        if let Some(node) = self.node()
-            && !self.terms().may_extend()
-        {
-            node.keep_control_if_joined().await;
-        }
-
         let terms = self.terms();
         let mut seen = BTreeSet::new();
         let mut read = |id: &ChildId, bytes: &[u8]| {
@@ -157,10 +150,7 @@ impl Archive {
         let terms = self.terms();
         let rows = self.store.rows();
         let mut has_index = false;
-        let store = rows
-            .as_ref()
-            .and_then(|rows| rows.index())
-            .filter(|_| terms.has_rows && terms.may_extend());
+        let store = rows.as_ref().and_then(|rows| rows.index()).filter(|_| terms.has_rows);
         let known = self.node().and_then(|node| Some((node, node.kind(kind).ok()?)));
         for (_, part) in parts {
             let End::Head(head, _) = &mut part.end else { continue };

@@ -10,7 +10,6 @@ use driver::core::hashing::stable_hash;
 use super::{Archive, RecordPage, VersionPage, invalid};
 use crate::error::DurableError;
 use crate::handle::Imported;
-use crate::machine::Mark;
 use crate::record::{LATEST, decode_value, encode_value};
 use crate::store::StateStore;
 use crate::store::inbox::{InboxChange, InboxMessage, InboxRead};
@@ -83,8 +82,8 @@ impl Archive {
     }
 
     pub(super) fn check_inbox(&self, records: &[(ChildId, Bytes)]) -> Result<Vec<InboxMessage>, DurableError> {
-        if self.terms().mark < Mark::Six || self.store.rows().is_none_or(|rows| rows.inbox().is_none()) {
-            return Err(invalid("the inbox has messages: they need SQLite or PostgreSQL, and protocol 6 on all nodes"));
+        if self.store.rows().is_none_or(|rows| rows.inbox().is_none()) {
+            return Err(invalid("the inbox has messages: they need SQLite or PostgreSQL"));
         }
         records.iter().map(|(_, record)| decode(record)).collect()
     }

@@ -11,7 +11,7 @@ use super::{Archive, INBOX, Maintenance, invalid};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, DurableHub, Erasure, erase_inbox, require_own_store};
 use crate::index::Index;
-use crate::machine::{Control, Mark, space};
+use crate::machine::{Control, space};
 use crate::record::Record;
 use crate::record::rows::PREFIX;
 use crate::store::{ListPage, RowPage, RowRead, RowWrite, Select, StateStore, Write, Written};
@@ -81,13 +81,6 @@ impl Archive {
     pub(super) async fn kinds_with(&self, control: &Control) -> Result<Vec<String>, DurableError> {
         let prefix = space(&self.hub, "");
         let spaces = self.ask(self.store.spaces(&prefix)).await?;
-        if spaces.is_none() && control.mark() < Mark::Six {
-            crate::log::warn!(
-                hub = self.hub,
-                "the store cannot list its kinds until all nodes speak protocol 6, so a copy lacks those that no node has"
-            );
-        }
-
         let stored = spaces.iter().flatten().filter_map(|space| space.strip_prefix(prefix.as_str()));
         let mut kinds: BTreeSet<_> = stored.filter(|kind| is_name(kind)).map(str::to_owned).collect();
         kinds.extend(control.kinds.iter().cloned());
@@ -122,7 +115,7 @@ impl Archive {
     /// rows. Until then it refuses calls, like the head of an unfinished import.
     async fn purge_children(&self, node: &DurableLayer, kind: &str, mut ids: Vec<ChildId>) -> Result<(), DurableError> {
         let rows = self.store.rows().filter(|_| self.terms().has_rows);
-        let unfinished = Record { is_importing: true, ..Record::default() }.row(true, 0);
+        let unfinished = Record { is_importing: true, ..Record::default() }.row(0);
         let index = Index::change(&Index::unknown(), &None).filter(|_| rows.is_some());
         while !ids.is_empty() {
             let select = Select::Ascending(Bytes::new(), vec![0xff; PREFIX].into());

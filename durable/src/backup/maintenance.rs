@@ -10,7 +10,7 @@ use super::moving::Origin;
 use super::{Archive, INBOX, Maintenance};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{Durables, require_own_store};
-use crate::machine::{LEASE, Mark};
+use crate::machine::LEASE;
 use crate::record::encode_value;
 use crate::tasks::moving::finish_attempts_for_move;
 use crate::tasks::standing_in::{possible_stand_in, wait_for_unseen};
@@ -31,7 +31,7 @@ pub struct Pause {
     pub token: u64,
     /// The hub's [kinds](Archive::kinds).
     pub kinds: Vec<String>,
-    /// The kinds among them that only the store has. A backup of an earlier release lacks their children.
+    /// The kinds among them that only the store has. A stored backup may lack their children.
     pub retired: Vec<String>,
     /// A description of the hub and its store, for [`Archive::open`].
     pub origin: Bytes,
@@ -95,14 +95,12 @@ impl Durables {
     /// [`Durables::finish_attempts`] can wait for longer.
     ///
     /// # Errors
-    /// When the store fails, a node is too old or keeps hosting, or a restore is unfinished and `purpose` is not another.
+    /// When the store fails, a node keeps hosting, or a restore is unfinished and `purpose` is not another.
     pub async fn begin_maintenance(&self, purpose: Maintenance) -> Result<Pause, DurableError> {
         let node = self.open_node()?;
         if purpose != Maintenance::Restore {
             require_own_store(node)?;
         }
-        node.keep_control_if_joined().await;
-        require_upgraded(node).await?;
 
         if purpose == Maintenance::Moved {
             match self.finish_attempts().await {
@@ -188,36 +186,6 @@ impl Durables {
             .await
             .map(drop)?)
     }
-}
-
-/// Fails if a node may be of a release that knows no maintenance. Once format 3 is enabled, a node that is down is not.
-async fn require_upgraded(node: &DurableLayer) -> Result<(), DurableError> {
-    let members = node.layer.hub().members();
-    let may_extend = node.terms().may_extend();
-    let checkup = node.layer.checkup().await;
-    let older = checkup
-        .iter()
-        .flat_map(|checkup| checkup.nodes_below(Mark::Rows.protocol()).cloned());
-    let older: Vec<_> = older
-        .filter(|name| !may_extend || members.iter().any(|member| member.node == *name))
-        .collect();
-    if older.is_empty() {
-        return Ok(());
-    }
-
-    let names = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
-    if checkup
-        .iter()
-        .all(|checkup| older.iter().all(|name| !checkup.older_nodes.contains(name)))
-    {
-        return Err(refusal(format!(
-            "nodes have been down since the store was set up ({names}): start or forget them"
-        )));
-    }
-
-    Err(refusal(format!(
-        "nodes of an older protocol would go on hosting durable children ({names}): upgrade or forget them"
-    )))
 }
 
 /// A node that runs a shard.

@@ -42,7 +42,7 @@ pub use self::restoring::{OperatorSettings, PendingWork};
 pub use self::snapshot::Snapshot;
 use crate::error::{DurableError, ErrorKind};
 pub use crate::machine::Maintenance;
-use crate::machine::{Mark, space};
+use crate::machine::space;
 use crate::record::import::Terms;
 use crate::store::{AnyStore, Key, ListPage, Listing, Loaded, Read, StateStore, StoreError, StoreId, Version};
 use crate::tasks::{DurableLayer, lock, one_each};
@@ -82,12 +82,10 @@ impl Archive {
         }
     }
 
-    /// The identity of a node's store, which a backup can name. `None` until all nodes speak protocol 6, because earlier
-    /// releases refuse a backup that names it.
+    /// The identity of a node's store, which a backup can name. `None` for the archive of a store without a node.
     #[must_use]
     pub fn identity(&self) -> Option<StoreId> {
-        let node = self.node().filter(|node| node.terms().mark >= Mark::Six)?;
-        node.state.condition.identity()
+        self.node()?.state.condition.identity()
     }
 
     fn node(&self) -> Option<&DurableLayer> {

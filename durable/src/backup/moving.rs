@@ -71,8 +71,7 @@ impl Archive {
         };
         let wall_ms = wall_ms.max(control.clock_ms);
         let expiry_ms = control.clock_ms;
-        let mark = control.mark();
-        let terms = Terms { wall_ms, expiry_ms, mark, has_rows, keeps_events: false, sizes: Sizes::REAL };
+        let terms = Terms { wall_ms, expiry_ms, has_rows, keeps_events: false, sizes: Sizes::REAL };
         let via = Via::Alone(terms, Arc::new(Mutex::new(random)));
         let archive = Self { store: AnyStore::new(store), hub, via, takes_any_kind: true, keeps_events: false };
         let (expected, present) = archive.control().await?;

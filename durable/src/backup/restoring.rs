@@ -3,12 +3,11 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::wire::HELD_RESTORES_SINCE;
 use serde::{Deserialize, Serialize};
 
 use super::{Archive, INBOX, invalid};
 use crate::error::DurableError;
-use crate::machine::{Control, Mark};
+use crate::machine::Control;
 use crate::record::export::{Part, unseal};
 use crate::record::millis;
 use crate::requests::{Limits, Rate};
@@ -43,7 +42,7 @@ impl OperatorSettings {
         }
 
         for (activity, limits) in &self.limits {
-            if control.mark() >= Mark::Six && !control.limits().contains_key(activity) {
+            if !control.limits().contains_key(activity) {
                 control.change_limits(activity, |it| *it = *limits);
             }
         }
@@ -52,24 +51,13 @@ impl OperatorSettings {
 
 #[doc(hidden)]
 impl Archive {
-    /// The settings for a backup. `None` while a member speaks a protocol before 7.
+    /// The settings for a backup.
     ///
     /// # Errors
     /// When the store fails.
-    pub async fn settings(&self) -> Result<Option<OperatorSettings>, DurableError> {
-        if self.node().is_some_and(|node| {
-            node.layer
-                .hub()
-                .operator()
-                .protocols()
-                .values()
-                .any(|it| *it < HELD_RESTORES_SINCE)
-        }) {
-            return Ok(None);
-        }
-
+    pub async fn settings(&self) -> Result<OperatorSettings, DurableError> {
         let (_, control) = self.control().await?;
-        Ok(Some(OperatorSettings { limits: control.limits().clone(), keep_keys_ms: control.keep_keys }))
+        Ok(OperatorSettings { limits: control.limits().clone(), keep_keys_ms: control.keep_keys })
     }
 
     /// Stores the settings of the kinds and activities that have none.

@@ -18,6 +18,7 @@ use crate::machine::Address;
 use crate::record::rows::{Area, PREFIX, RowIndex};
 use crate::record::{encode_value, request_digest};
 use crate::store::{Entry, ListPage, Select};
+use crate::tasks::JsonRequest;
 use crate::wire::MAX_KEY;
 
 /// A page of states ends once their records have this many bytes.
@@ -200,7 +201,7 @@ impl Durables {
         }
         let typed = &node.state.kinds[number];
         let timeout = timeout.unwrap_or(TIMEOUT);
-        let encoded = message.map(|json| typed.encode_json(json, false)).transpose();
+        let encoded = message.map(|json| typed.encode_json(json, JsonRequest::Call)).transpose();
         let encoded = encoded.map_err(|problem| invalid(format!("the message does not fit: {problem}")))?;
         let request = message.map(|json| request_digest("", &encode_value(json)));
 
@@ -222,7 +223,7 @@ impl Durables {
 
                 if is_asked {
                     let ask = match encoded.clone() {
-                        Some(message) => Ask::Call { name: Some(key), message, is_strict: true, request },
+                        Some(message) => Ask::Call { name: Some(key), message, request },
                         None => Ask::DeleteOnce(key),
                     };
                     let address = Address::new(number, id.clone());

@@ -22,7 +22,7 @@ use crate::wire::{Answer, CallKey, MAX_KEY, Op, Receipt, Request};
 /// A request that has not yet been given the key that identifies its repeats.
 #[cfg_attr(not(feature = "json"), allow(dead_code, reason = "only the admin API deletes under a key"))]
 pub(super) enum Ask<'a> {
-    Call { name: Option<&'a str>, message: Bytes, is_strict: bool, request: Option<u64> },
+    Call { name: Option<&'a str>, message: Bytes, request: Option<u64> },
     Delete,
     DeleteOnce(&'a str),
     Erase(Vec<Bytes>),
@@ -91,7 +91,6 @@ impl DurableLayer {
             key
         };
 
-        let is_strict = matches!(ask, Ask::Call { name: Some(_), is_strict: true, .. } | Ask::DeleteOnce(_));
         let origin = if let Ask::Call { name: Some(_), request, .. } = ask {
             let form =
                 self.state.fingerprints[address.kind].get_or_init(|| self.state.kinds[address.kind].fingerprint());
@@ -121,14 +120,7 @@ impl DurableLayer {
         let observed = self.state.observer.as_ref().zip(asked(&op));
         let observed =
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
-        let request = Request {
-            is_strict,
-            is_brief,
-            origin,
-            principal,
-            must_exist,
-            ..Request::new(address.id.clone(), op)
-        };
+        let request = Request { is_brief, origin, principal, must_exist, ..Request::new(address.id.clone(), op) };
 
         let answer = self.repeat(address.kind, &request, timeout).await;
         let result = answer
@@ -258,9 +250,7 @@ impl Caller for DurableLayer {
 fn reply(outcome: Outcome) -> Result<Bytes, DurableError> {
     match outcome {
         Outcome::Reply(reply) => Ok(reply),
-        Outcome::Failed(text) => {
-            Err(DurableError::new(ErrorKind::Failed, format!("it has failed, and is unchanged: {text}")))
-        }
+        Outcome::Failed(text) => Err(DurableError::failed_turn(&text)),
     }
 }
 

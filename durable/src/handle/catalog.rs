@@ -112,13 +112,6 @@ impl Durables {
         self.0.as_ref()?.state.storage.heads().bloat()
     }
 
-    /// Whether the hub's store is open, but format 3 of records is not enabled. Children then get no rows, and park no
-    /// message, until the nodes below protocol 5 are upgraded or forgotten.
-    #[must_use]
-    pub fn is_held_back(&self) -> bool {
-        self.open_node().is_ok_and(|node| !node.terms().may_extend())
-    }
-
     /// For how long the oldest alarm or unsent message of this node's children has been due.
     #[must_use]
     pub fn overdue(&self) -> Duration {
@@ -212,8 +205,8 @@ impl Durables {
         node.request(&address, Ask::Delete, TIMEOUT).await.map(drop)
     }
 
-    /// Returns one page of an export: the children whose ids follow `after`, each as one record that earlier releases
-    /// can import. [`Archive::export`] exports any child, and [`backup`](crate::backup) takes a snapshot.
+    /// Returns one page of an export: the children whose ids follow `after`, each as one record.
+    /// [`Archive::export`] exports any child, and [`backup`](crate::backup) takes a snapshot.
     ///
     /// # Errors
     /// When the kind is unknown, or the store fails. When a child has maps, logs or parked messages, has more keys than

@@ -10,12 +10,11 @@ use driver::{ChildId, EventId, Publisher, Runtime, Subscription, layer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
 use super::subscribing::subscribe;
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
-use crate::machine::{Address, Mark};
+use crate::machine::Address;
 use crate::messages::{MessageTo, QueryTo};
 use crate::record::request_digest;
 use crate::rewrite::encode_request;
@@ -102,27 +101,29 @@ impl<D: Durable> DurableRef<D> {
     /// # Errors
     /// When the call fails or times out. It may have taken effect anyway: see [`DurableError::may_have_taken_effect`].
     pub async fn call(&self, message: D::Message) -> Result<D::Reply, DurableError> {
-        self.request(self.ask_call(None, message, false)?).await
+        self.request(self.ask_call(None, message)?).await
     }
 
     /// Like [`DurableRef::call`], under a key of 1 to 256 bytes that the caller chooses. For the duration of
-    /// [`Durable::KEEP_KEYS`], any further call to this child under that key gets the first call's reply, even if its
-    /// message differs. The log and `doctor` then warn; [`DurableRef::call_strict`] fails instead.
+    /// [`Durable::KEEP_KEYS`], a repeat of the call under that key gets the first call's reply, and a call with another
+    /// message fails. A call that ends with [`ErrorKind::Failed`] does not use up its key.
+    ///
+    /// Messages count as equal if they differ only in the order within their maps, sets, lists and tuples. If a release
+    /// has changed the message type since the first call, the two cannot be compared, and the call gets the first reply.
     ///
     /// # Errors
-    /// The same as for [`DurableRef::call`]. It is safe to repeat the call after any error, even from another process.
+    /// [`ErrorKind::KeyReused`], and the same as for [`DurableRef::call`]. It is safe to repeat the call after any
+    /// error, even from another process.
     pub async fn call_once(&self, key: &str, message: D::Message) -> Result<D::Reply, DurableError> {
-        self.request(self.ask_call(Some(key), message, false)?).await
+        self.request(self.ask_call(Some(key), message)?).await
     }
 
-    /// Like [`DurableRef::call_once`], but refuses a key that was used for another message. Messages count as equal if
-    /// they differ only in the order within their maps, sets and lists. If a release has changed the message type since the
-    /// first call, the two cannot be compared, and the call gets the first reply.
+    /// The same as [`DurableRef::call_once`].
     ///
     /// # Errors
-    /// [`ErrorKind::KeyReused`], and the same as for `call_once`.
+    /// The same as for `call_once`.
     pub async fn call_strict(&self, key: &str, message: D::Message) -> Result<D::Reply, DurableError> {
-        self.request(self.ask_call(Some(key), message, true)?).await
+        self.call_once(key, message).await
     }
 
     /// Reads the state. The reply reflects every call that was answered before the query began. That guarantee costs a
@@ -131,7 +132,8 @@ impl<D: Durable> DurableRef<D> {
     /// # Errors
     /// When the child or the store does not answer in time, or the state cannot be read.
     pub async fn query(&self, query: D::Query) -> Result<D::Reply, DurableError> {
-        self.request(Ask::Query { query: self.encode(query)?, is_cached: false }).await
+        self.request(Ask::Query { query: self.encode(query, D::__QUERIES)?, is_cached: false })
+            .await
     }
 
     /// Like [`DurableRef::query`], but an awake child answers from the last state that it has seen in the store. That
@@ -141,7 +143,8 @@ impl<D: Durable> DurableRef<D> {
     /// # Errors
     /// The same as for [`DurableRef::query`].
     pub async fn query_cached(&self, query: D::Query) -> Result<D::Reply, DurableError> {
-        self.request(Ask::Query { query: self.encode(query)?, is_cached: true }).await
+        self.request(Ask::Query { query: self.encode(query, D::__QUERIES)?, is_cached: true })
+            .await
     }
 
     /// Discards the child's state, maps, logs and alarms, as [`Turn::delete`](crate::Turn::delete) does. No callback runs.
@@ -190,7 +193,7 @@ impl<D: Durable> DurableRef<D> {
     where
         D: Publisher,
     {
-        let query = self.encode(query)?;
+        let query = self.encode(query, D::__QUERIES)?;
         let began = self.node.layer.now();
         let fails = |kind, text: &str| DurableError::new(kind, text).about(D::KIND, self.address.id.as_str());
         // Subscribing comes first, so that no change falls between the query and the subscription.
@@ -235,26 +238,19 @@ impl<D: Durable> DurableRef<D> {
         Q::from_reply(self.query(query.into_query()).await?).ok_or_else(|| self.other_reply::<Q>().perhaps(false))
     }
 
-    fn ask_call<'a>(
-        &self,
-        name: Option<&'a str>,
-        message: D::Message,
-        is_strict: bool,
-    ) -> Result<Ask<'a>, DurableError> {
-        Ok(Ask::Call { name, message: self.encode(message)?, is_strict, request: self.request })
+    fn ask_call<'a>(&self, name: Option<&'a str>, message: D::Message) -> Result<Ask<'a>, DurableError> {
+        Ok(Ask::Call { name, message: self.encode(message, D::__MESSAGES)?, request: self.request })
     }
 
-    fn encode(&self, value: impl Serialize + DeserializeOwned) -> Result<Bytes, DurableError> {
-        encode_request::<D, _>(&value).map_err(|error| self.invalid(error))
+    fn encode(
+        &self,
+        value: impl Serialize + DeserializeOwned,
+        signatures: &[layer::Signature],
+    ) -> Result<Bytes, DurableError> {
+        encode_request::<D, _>(&value, signatures).map_err(|error| self.invalid(error))
     }
 
     async fn send_request(&self, ask: Ask<'_>) -> Result<Bytes, DurableError> {
-        if self.extras.must_exist && self.node.terms().mark < Mark::Six {
-            let key = if let Ask::Call { name, .. } = &ask { *name } else { None };
-            let durables = Durables::new(Some(self.node.clone()));
-            Box::pin(durables.require_state(D::KIND, self.address.id.as_str(), key)).await?;
-        }
-
         self.node
             .request_with(&self.address, ask, self.timeout, self.extras.clone())
             .await

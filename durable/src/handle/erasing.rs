@@ -13,7 +13,6 @@ use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
 use super::inbox::erase_inbox;
 use super::prefixes::{bodies, ids_under};
-use super::requests::require_protocol_6;
 use crate::backup::INBOX;
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Page};
@@ -142,8 +141,7 @@ impl Durables {
     /// lacks can only be counted. The kind [`INBOX`] selects the inbox's messages for all such kinds, which can be erased.
     ///
     /// # Errors
-    /// When the prefix is invalid, the store fails, the hub is in maintenance, or some nodes do not speak protocol 6. It
-    /// is safe to repeat the call.
+    /// When the prefix is invalid, the store fails, or the hub is in maintenance. It is safe to repeat the call.
     pub async fn erase(&self, kind: &str, erasure: &Erasure) -> Result<ErasurePage, DurableError> {
         erasure.check()?;
         let node = self.open_node()?;
@@ -153,7 +151,6 @@ impl Durables {
             node.kind(kind)?;
         }
         if erasure.confirmed {
-            require_protocol_6(node)?;
             self.maintenance().map_or(Ok(()), |reason| Err(reason.error()))?;
         }
 
@@ -261,7 +258,7 @@ async fn erase_step(node: &DurableLayer, address: &Address, rows: Vec<Bytes>) ->
         .map(drop)
 }
 
-/// Whether a deleted child has stored events, as after a deletion under protocol 5.
+/// Whether a deleted child has stored events that its head does not mark as ended.
 async fn has_events(node: &DurableLayer, address: &Address, head: &Record) -> Result<bool, DurableError> {
     let names = [0, u64::MAX].map(|number| event_key(Position { number, ..head.position() }));
     let Some(select) = head.published.and_then(|_| head.select(&names.into())) else { return Ok(false) };

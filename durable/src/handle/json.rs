@@ -11,6 +11,7 @@ use super::subscribing::stored_events;
 use crate::any_json;
 use crate::error::{DurableError, ErrorKind};
 use crate::record::{RecordInfo, encode_value, request_digest};
+use crate::tasks::JsonRequest;
 
 impl Durables {
     /// [`DurableRef::call`](crate::DurableRef::call) in JSON, or `call_once` if there is a key.
@@ -26,22 +27,7 @@ impl Durables {
         message: &Value,
         timeout: Option<Duration>,
     ) -> Result<Value, DurableError> {
-        self.request_json(kind, id, message, Some((key, false)), timeout).await
-    }
-
-    /// Like [`Durables::call_json`], but with a key it is [`DurableRef::call_strict`](crate::DurableRef::call_strict).
-    ///
-    /// # Errors
-    /// [`ErrorKind::KeyReused`], and the same as for `call_json`.
-    pub async fn call_json_strict(
-        &self,
-        kind: &str,
-        id: &str,
-        key: Option<&str>,
-        message: &Value,
-        timeout: Option<Duration>,
-    ) -> Result<Value, DurableError> {
-        self.request_json(kind, id, message, Some((key, true)), timeout).await
+        self.request_json(kind, id, message, Some(key), timeout).await
     }
 
     /// [`DurableRef::query`](crate::DurableRef::query) in JSON.
@@ -97,26 +83,30 @@ impl Durables {
         Ok(found)
     }
 
-    /// Sends a call or a query. `call` is `Some` for a call, and holds its key if it has one, and whether that is strict.
+    /// Sends a call or a query. `call` is `Some` for a call, and holds its key if it has one.
     async fn request_json(
         &self,
         kind: &str,
         id: &str,
         json: &Value,
-        call: Option<(Option<&str>, bool)>,
+        call: Option<Option<&str>>,
         timeout: Option<Duration>,
     ) -> Result<Value, DurableError> {
         let (node, address) = self.address(kind, id)?;
         let typed = &node.state.kinds[address.kind];
         let invalid = |text| DurableError::new(ErrorKind::Invalid, text).about(kind, id);
-        let what = if call.is_some() { "message" } else { "query" };
+        let (what, sort) = if call.is_some() {
+            ("message", JsonRequest::Call)
+        } else {
+            ("query", JsonRequest::Query)
+        };
         let bytes = typed
-            .encode_json(json, call.is_none())
+            .encode_json(json, sort)
             .map_err(|problem| invalid(format!("the {what} does not fit: {problem}")))?;
         let ask = match call {
-            Some((name, is_strict)) => {
+            Some(name) => {
                 let request = name.map(|_| request_digest("", &encode_value(json)));
-                Ask::Call { name, message: bytes, is_strict, request }
+                Ask::Call { name, message: bytes, request }
             }
             None => Ask::Query { query: bytes, is_cached: false },
         };

@@ -4,7 +4,6 @@ use litemap::LiteMap;
 
 use super::Durables;
 use super::catalog::require_own_store;
-use super::requests::require_protocol_6;
 use crate::error::{DurableError, ErrorKind};
 use crate::requests::{Limits, Rate};
 use crate::tasks::Workload;
@@ -43,7 +42,7 @@ impl Durables {
     /// may run several times.
     ///
     /// # Errors
-    /// When this node has no such activity, a limit is zero, or some nodes do not speak protocol 6: nothing has changed.
+    /// When this node has no such activity, or a limit is zero: nothing has changed.
     /// When the store fails: the change may have been stored.
     pub async fn change_limits(&self, activity: &str, change: impl Fn(&mut Limits)) -> Result<(), DurableError> {
         let node = self.open_node()?;
@@ -62,7 +61,6 @@ impl Durables {
             return Err(DurableError::new(ErrorKind::Invalid, text));
         }
 
-        require_protocol_6(node)?;
         node.change_control(|control| control.change_limits(activity, &change)).await?;
 
         let hub = node.layer.hub().id();

@@ -11,10 +11,10 @@ mod inbox;
 mod json;
 mod limits;
 mod messages;
-mod older_builds;
 mod prefixes;
 mod requests;
 mod searching;
+mod stored_keys;
 mod subscribing;
 
 use std::marker::PhantomData;

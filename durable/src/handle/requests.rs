@@ -3,18 +3,16 @@
 use super::Durables;
 use super::calling::{Ask, TIMEOUT};
 use crate::error::{DurableError, ErrorKind};
-use crate::machine::Mark;
 use crate::record::spill::{names_from, request_name};
 use crate::record::{RequestId, Scheduled};
-use crate::tasks::DurableLayer;
 
 impl Durables {
     /// Removes a pending activity or ask, given its [id](crate::PendingInfo::id). **The child gets no result.** Returns
     /// whether the child had that request. The message of an ask is still delivered.
     ///
     /// # Errors
-    /// When an attempt keeps running until the timeout, or some nodes do not speak protocol 6. Otherwise the same as
-    /// for [`DurableRef::call`](crate::DurableRef::call).
+    /// When an attempt keeps running until the timeout. Otherwise the same as for
+    /// [`DurableRef::call`](crate::DurableRef::call).
     pub async fn drop_request(&self, kind: &str, id: &str, request: &str) -> Result<bool, DurableError> {
         self.dismiss(kind, id, request, false).await
     }
@@ -33,7 +31,7 @@ impl Durables {
     /// next attempt, or that of a handler that has failed. Returns whether the request was in a back-off.
     ///
     /// # Errors
-    /// When some nodes do not speak protocol 6. Otherwise the same as for [`DurableRef::call`](crate::DurableRef::call).
+    /// The same as for [`DurableRef::call`](crate::DurableRef::call).
     pub async fn retry_request(&self, kind: &str, id: &str, request: &str) -> Result<bool, DurableError> {
         let request = request_id(request).map_err(|error| error.about(kind, id))?;
         self.expedite(kind, id, Scheduled::Request(request)).await
@@ -54,7 +52,6 @@ impl Durables {
             return Ok(false);
         }
 
-        require_protocol_6(&node).map_err(|error| error.about(kind, id))?;
         Ok(!node.request(&address, Ask::Expedite(work), TIMEOUT).await?.is_empty())
     }
 
@@ -67,7 +64,6 @@ impl Durables {
             return Ok(false);
         };
 
-        require_protocol_6(&node).map_err(about)?;
         pending.fail_by_operator(0);
 
         let can_handle = async { node.state.kinds[address.kind].can_handle(&pending) };
@@ -93,13 +89,4 @@ impl Durables {
 fn request_id(text: &str) -> Result<RequestId, DurableError> {
     let problem = "that is no request: give the id that `process-hub durable show` prints";
     RequestId::from_str_radix(text, 16).map_err(|_| DurableError::new(ErrorKind::Invalid, problem))
-}
-
-pub(super) fn require_protocol_6(node: &DurableLayer) -> Result<(), DurableError> {
-    let problem = "this needs protocol 6 on all nodes: upgrade or forget the other nodes";
-    if node.terms().mark < Mark::Six {
-        Err(DurableError::new(ErrorKind::Store, problem))
-    } else {
-        Ok(())
-    }
 }

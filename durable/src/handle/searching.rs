@@ -81,19 +81,10 @@ impl Durables {
     /// turned [`AUTO_REINDEX`](crate::Durable::AUTO_REINDEX) off.
     ///
     /// # Errors
-    /// When the kind is unknown or has no index, the store fails, the hub is in maintenance, or some nodes do not speak
-    /// protocol 5. It is safe to repeat the step.
+    /// When the kind is unknown or has no index, the store fails, or the hub is in maintenance. It is safe to
+    /// repeat the step.
     pub async fn reindex(&self, kind: &str, after: Option<&ChildId>) -> Result<Reindexed, DurableError> {
         let (node, number) = self.with_index(kind)?;
-        if self.is_held_back() {
-            node.keep_control_if_joined().await;
-        }
-
-        if self.is_held_back() {
-            let text = "indexes begin once all nodes speak protocol 5: upgrade or forget the other nodes";
-            return Err(DurableError::new(ErrorKind::Store, text));
-        }
-
         let ids = self.list(kind, after, PAGE).await?;
         let began = node.layer.now();
         let mut step = Reindexed::default();
@@ -153,7 +144,7 @@ async fn reindex(
             match indexed.await {
                 Ok(Some(record)) => {
                     let key = node.state.config.key(&Address::new(kind, id));
-                    let row = record.row(true, terms.wall_ms - terms.expiry_ms);
+                    let row = record.row(terms.wall_ms - terms.expiry_ms);
                     let head = Write { key, expected: Some(expected), version: node.new_version(), row };
                     writes.push(RowWrite { index: record.index, ..head.into() });
                 }

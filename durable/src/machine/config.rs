@@ -9,7 +9,7 @@ use driver::core::Time;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::control::SLACK;
-use super::{Address, Mark, Now};
+use super::{Address, Now};
 use crate::record::millis;
 use crate::requests::Limits;
 use crate::simulation::Sizes;
@@ -145,8 +145,6 @@ pub(crate) fn space(hub: &str, kind: &str) -> SmolStr {
 /// The settings that a node learns from its store while it runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// The records that all nodes read.
-    pub(crate) mark: Mark,
     /// Whether the store has rows.
     pub(crate) has_rows: bool,
     /// The store's clock in milliseconds since 1970, and when this node has read it.
@@ -160,11 +158,6 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// Whether all nodes read format 3, so that a record may change to it.
-    pub(crate) fn may_extend(&self) -> bool {
-        self.mark >= Mark::Rows
-    }
-
     /// The time by which keys and rows expire. Rule 40: it follows the wall clock, but at most twice as fast as time
     /// passes, so that a clock which jumps ahead erases nothing.
     pub(crate) fn expiry_ms(&self, now: Now) -> u64 {

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use driver::ChildId;
 use driver::core::Time;
-use process_hub_core::wire::{DURABLE_FIELDS_SINCE, DURABLE_ROWS_SINCE};
 use serde::{Deserialize, Serialize};
 
 use super::{Config, Now, Settings, space};
@@ -29,6 +28,9 @@ const DOUBTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 const STRANGE_WRITES: u32 = 3;
 /// How long a maintenance for a backup lasts after its last renewal.
 pub(crate) const LEASE: Duration = Duration::from_secs(30);
+/// The store's mark, which names the records that its nodes must be able to read. A store with a lower mark has only
+/// records that this release reads too, so the first write of the control record raises the mark.
+const MARK: u8 = 4;
 /// The kind of the control record.
 pub(crate) const CONTROL_KIND: &str = "$hub";
 /// The id of the control record.
@@ -48,34 +50,6 @@ pub enum Maintenance {
     /// The children are being replaced. It lasts until a restore has finished, or an operator ends it.
     #[serde(other)]
     Restore = 2,
-}
-
-/// The records that every node reads. A node of an older protocol refuses what a later mark allows.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Mark {
-    /// Formats 1 and 2.
-    #[default]
-    Plain = 0,
-    /// Format 3 as protocol 5 has it, with rows.
-    Rows = 3,
-    /// Format 3 with the fields of protocol 6.
-    Six = 4,
-}
-
-impl Mark {
-    /// The oldest protocol whose nodes read these records.
-    pub(crate) fn protocol(self) -> u16 {
-        match self {
-            Mark::Plain => 0,
-            Mark::Rows => DURABLE_ROWS_SINCE,
-            Mark::Six => DURABLE_FIELDS_SINCE,
-        }
-    }
-
-    /// The marks above this one, in ascending order.
-    pub(crate) fn later(self) -> impl Iterator<Item = Mark> {
-        [Mark::Rows, Mark::Six].into_iter().filter(move |mark| *mark > self)
-    }
 }
 
 /// A maintenance, and the command that holds it.
@@ -100,8 +74,8 @@ struct Overrides {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Control {
-    /// The number of the [`Mark`]. It is never lowered.
-    pub(crate) format: u8,
+    /// The store's [`MARK`]. It is never lowered.
+    format: u8,
     /// The store's clock: see [`Settings::expiry_ms`].
     pub(crate) clock_ms: u64,
     /// For how long the store's clock has been far behind the clocks of its writers.
@@ -118,44 +92,29 @@ pub(crate) struct Control {
     pub(crate) finishing: Option<u64>,
     /// The store from which the children have moved here, until the hub's shards belong to this store.
     pub(crate) moved_from: Option<u64>,
-    /// The kinds that may have children, since not every store can list them. Empty below [`Mark::Six`].
+    /// The kinds that may have children, since not every store can list them.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) kinds: BTreeSet<String>,
-    /// Rule 91: the version that a node has proposed for each kind's index. Empty below [`Mark::Six`].
+    /// Rule 91: the version that a node has proposed for each kind's index.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) reindexes: BTreeMap<String, u32>,
-    /// Empty below [`Mark::Six`].
     #[serde(skip_serializing_if = "is_default")]
     limits: Overrides,
 }
 
 impl Control {
-    pub(crate) fn mark(&self) -> Mark {
-        Mark::Plain
-            .later()
-            .filter(|mark| *mark as u8 <= self.format)
-            .last()
-            .unwrap_or_default()
-    }
-
-    /// Whether a later release has raised the mark beyond those that this release knows.
+    /// Whether a later release has raised the mark beyond this release's.
     pub(crate) fn has_unknown_mark(&self) -> bool {
-        self.mark().later().next().is_none() && self.format > self.mark() as u8
-    }
-
-    pub(crate) fn raise(&mut self, mark: Mark) {
-        self.format = self.format.max(mark as u8);
+        self.format > MARK
     }
 
     /// Whether [`Control::add_kinds`] would add one of these.
     pub(crate) fn lacks_kinds(&self, kinds: &[impl AsRef<str>]) -> bool {
-        self.mark() >= Mark::Six && kinds.iter().any(|kind| !self.kinds.contains(kind.as_ref()))
+        kinds.iter().any(|kind| !self.kinds.contains(kind.as_ref()))
     }
 
     pub(crate) fn add_kinds(&mut self, kinds: &[impl AsRef<str>]) {
-        if self.lacks_kinds(kinds) {
-            self.kinds.extend(kinds.iter().map(|kind| kind.as_ref().to_owned()));
-        }
+        self.kinds.extend(kinds.iter().map(|kind| kind.as_ref().to_owned()));
     }
 
     /// Removes a proposal to reindex the kind, unless it has this node's version.
@@ -221,6 +180,7 @@ impl Control {
     pub(crate) fn for_move(self, former: u64) -> Self {
         let maintenance = Some(Held { reason: Maintenance::Restore, token: 0, renewals: 0 });
         Self {
+            format: self.format.max(MARK),
             maintenance,
             finishing: None,
             moved_from: Some(former),
@@ -330,7 +290,7 @@ impl Controller {
             self.stranger = Stranger::NONE;
         }
 
-        // A node of protocol 5 that starts after the mark drops the limits, which would end a pause.
+        // A record that is damaged, or has gone back in time, lacks the latest limits. That must not end a pause.
         let known = self
             .control()
             .map(|it| &it.limits)
@@ -363,19 +323,20 @@ impl Controller {
         (reason != Maintenance::Backup || now.time.since(since) < LEASE).then_some(reason)
     }
 
-    /// Whether the record should be written even without a change: to store the time, to take back a time that is
-    /// ahead of this node's, to remove a lease that has ended, to restore lost limits, or to show
-    /// a stranger that this hub uses the store.
+    /// Whether the record should be written even without a change: to raise the mark, to store the time, to take back a
+    /// time that is ahead of this node's, to remove a lease that has ended, to restore lost limits, or to show a
+    /// stranger that this hub uses the store.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         self.seen.as_ref().is_some_and(|(version, control, at)| {
             let is_ahead = control.clock_ms > now.wall_ms.saturating_add(millis(SLACK));
             let has_lapsed = control.reason() != self.maintenance(now) || self.is_move_abandoned(now);
             let is_lost = version.is_none() || self.has_lost_limits;
-            is_lost || has_lapsed || now.time.since(*at) >= BEAT_EVERY || is_ahead || !self.stranger.is_answered
+            let is_outdated = control.format < MARK || now.time.since(*at) >= BEAT_EVERY;
+            is_lost || has_lapsed || is_outdated || is_ahead || !self.stranger.is_answered
         })
     }
 
-    /// The write that stores the time and `change`, and the record after it. `None` before the first read.
+    /// The write that stores the mark, the time and `change`, and the record after it. `None` before the first read.
     pub(crate) fn write(
         &self,
         now: Now,
@@ -400,7 +361,8 @@ impl Controller {
             before.clock_ms
         );
 
-        let mut control = Control { clock_ms, doubted_ms, writer: self.me.clone(), ..before.clone() };
+        let format = before.format.max(MARK);
+        let mut control = Control { format, clock_ms, doubted_ms, writer: self.me.clone(), ..before.clone() };
         control.maintenance.take_if(|_| self.maintenance(now).is_none());
         control.finishing.take_if(|_| self.is_move_abandoned(now));
         change(&mut control);
@@ -423,14 +385,7 @@ impl Controller {
         let clock = Some((control.clock_ms.saturating_add(millis(SLACK)), *at));
         let limits = control.limits().clone();
         let holds_attempts = control.finishing.is_some();
-        Some(Settings {
-            mark: control.mark(),
-            has_rows,
-            clock,
-            keep_keys: keep_keys.collect(),
-            limits,
-            holds_attempts,
-        })
+        Some(Settings { has_rows, clock, keep_keys: keep_keys.collect(), limits, holds_attempts })
     }
 
     pub(crate) fn warning(&self, now: Now) -> Option<Warning> {

@@ -54,7 +54,7 @@ pub use config::Budget;
 pub(crate) use config::{Config, KindConfig, Policy, Settings, space};
 pub(crate) use contact::{Contact, SILENCE};
 pub use control::Maintenance;
-pub(crate) use control::{CONTROL_ID, CONTROL_KIND, Control, Controller, LEASE, Mark, Warning};
+pub(crate) use control::{CONTROL_ID, CONTROL_KIND, Control, Controller, LEASE, Warning};
 use driver::ChildId;
 use driver::core::Time;
 use driver::layer::Position;
@@ -257,7 +257,8 @@ pub(crate) enum Note {
     Unreadable(Refusal),
     /// The record is over half of its limit. The text names its largest part, and a remedy.
     NearlyFull(String),
-    KeyReused(SmolStr),
+    /// A call was refused, because its key was used for another message.
+    KeyReused,
     /// A delivery has failed, and will be repeated.
     Undelivered(Receiver, String),
     Parked(Receiver, String),

@@ -80,6 +80,7 @@ pub(crate) trait Caller {
 pub(crate) struct Repeat {
     is_send: bool,
     has_key: bool,
+    is_named: bool,
     deadline: Time,
     longest_attempt: Duration,
     pause: Duration,
@@ -115,10 +116,12 @@ impl Window {
 impl Repeat {
     pub(crate) fn new(caller: &impl Caller, kind: usize, request: &Request, timeout: Duration) -> Self {
         let key = request.op.key();
-        let retention = caller.key_retention(kind, matches!(key, Some(CallKey::Named(_))));
+        let is_named = matches!(key, Some(CallKey::Named(_)));
+        let retention = caller.key_retention(kind, is_named);
         Self {
             is_send: request.batch.is_some(),
             has_key: key.is_some(),
+            is_named,
             deadline: caller.time() + timeout.min(retention / 2),
             longest_attempt: LONGEST_ATTEMPT,
             pause: FIRST_PAUSE,
@@ -153,6 +156,8 @@ impl Repeat {
         answer: Result<Answer, CallError>,
     ) -> ControlFlow<Result<Answer, DurableError>, Duration> {
         let (error, is_final) = match answer {
+            // Rule 11: the key stays unused, so an earlier attempt that got no answer may still take effect.
+            Ok(Answer::Done(Outcome::Failed(text))) if self.is_named => (DurableError::failed_turn(&text), true),
             Ok(answer @ (Answer::Done(_) | Answer::Delivered(_))) => return Break(Ok(answer)),
             Ok(answer @ Answer::Refused { refusal: Refusal { why: Why::Abandoned, .. }, .. }) if self.is_send => {
                 return Break(Ok(answer));
@@ -204,10 +209,7 @@ pub(crate) fn receipt(outcome: Result<Answer, DurableError>) -> Receipt {
     let stopped = |stop, text| Receipt { applied: 0, stop: Some((stop, text)), reply: None };
     match outcome {
         Ok(Answer::Delivered(receipt)) => receipt,
-        // A host of protocol 4 has handled only the first message. If it has a later one from this sender already,
-        // it refuses this one as abandoned.
-        Ok(Answer::Done(Outcome::Failed(text))) => stopped(Stop::Failed, text),
-        Ok(_) => Receipt { applied: 1, stop: None, reply: None },
+        Ok(_) => stopped(Stop::Unanswered, "the receiver's node has sent no receipt".to_owned()),
         Err(error) => {
             use ErrorKind::{Full, Invalid, Newer, UnknownKind, Unreadable};
             let is_refusal = matches!(error.kind(), Full | Invalid | Newer | UnknownKind | Unreadable);

@@ -20,11 +20,9 @@ const VACANCY: Duration = Duration::from_millis(200);
 pub(crate) struct Seat {
     /// Its weight if it may stand in, or else 0.
     pub(crate) weight: u32,
-    /// Its weight in the hub's [`Spread`] of the shards, which counts cordoned nodes too. 0 if there is no spread.
+    /// Its weight in the hub's [`Spread`] of the shards, which counts cordoned nodes too.
     pub(crate) share: u32,
-    /// Whether it takes this node's calls to its services.
-    pub(crate) is_upgraded: bool,
-    /// Whether its store fails, or has records that are too new for it.
+    /// Whether its store fails.
     pub(crate) is_failing: bool,
 }
 
@@ -106,10 +104,7 @@ impl Roster {
         let host = match placed {
             Placed::Undeclared => return Server::Missing,
             Placed::Nowhere => None,
-            Placed::On(node) => view
-                .seats
-                .get_key_value(node)
-                .filter(|(_, seat)| seat.is_upgraded || !view.is_locked),
+            Placed::On(node) => view.seats.get_key_value(node),
         };
 
         let Some((host, seat)) = host else {
@@ -143,8 +138,11 @@ impl Roster {
     /// The best stand-in. Consistent hashing would give the shard to the same node, so its children stay awake and its
     /// subscribers miss nothing when the shard arrives.
     fn best(&mut self, view: &View, shard: &ChildId) -> Option<NodeId> {
-        let upgraded = view.seats.iter().filter(|(_, seat)| seat.is_upgraded);
-        let weights: Vec<_> = upgraded.map(|(node, seat)| (node.clone(), seat.weight, seat.share)).collect();
+        let weights: Vec<_> = view
+            .seats
+            .iter()
+            .map(|(node, seat)| (node.clone(), seat.weight, seat.share))
+            .collect();
         if weights != self.weights {
             self.ring = Ring::computed(weights.iter().map(|(node, weight, share)| (node.clone(), *weight.max(share))));
             self.spread = Spread::new(&self.ring, self.kind, |node| view.seats[node].share > 0);

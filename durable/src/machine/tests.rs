@@ -137,14 +137,14 @@ impl Bench {
         assert_eq!(self.take(), [format!("load {id}"), format!("run {id}"), "answer 0".to_owned()]);
     }
 
-    /// Lets the host use rows and format 3.
+    /// Lets the host use rows.
     fn enable_rows(&mut self) {
-        self.input(Input::Settings(Settings { mark: Mark::Six, has_rows: true, ..Settings::default() }));
+        self.input(Input::Settings(Settings { has_rows: true, ..Settings::default() }));
     }
 
     /// Answers a child's load with this record, under the version [`STORED`].
     fn found(&mut self, id: &str, record: &Record) {
-        self.loaded(&[id], &Loaded::Found(STORED, record.encode(true)));
+        self.loaded(&[id], &Loaded::Found(STORED, record.encode()));
     }
 
     /// Answers a child's read of rows with none.
@@ -265,6 +265,39 @@ fn a_write_that_landed_despite_its_failure_is_not_run_again() {
 }
 
 #[test]
+fn a_failure_answers_the_waiting_repeats_and_leaves_a_named_key_unused() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.call(1, "a", "k");
+    bench.call(2, "a", "k");
+    bench.input(Input::Ran(address("a"), Ran::Failed("a bug".into())));
+    assert_eq!(bench.take(), ["run a", "load a"]);
+
+    bench.loaded(&["a"], &Loaded::Unchanged);
+    assert_eq!(bench.take(), ["fail 1", "fail 2"]);
+
+    bench.call(3, "a", "k");
+    bench.ran("a", 1, Vec::new());
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["run a", "write a", "answer 3"]);
+}
+
+#[test]
+fn a_failure_on_a_stale_state_does_not_hide_the_stored_reply() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.call(1, "a", "k");
+    bench.input(Input::Ran(address("a"), Ran::Failed("a bug".into())));
+
+    let mut record = Record::default();
+    record
+        .keys
+        .insert(&CallKey::Named("k".into()), Outcome::Reply(Bytes::new()), None, u64::MAX);
+    bench.found("a", &record);
+    assert_eq!(bench.take(), ["run a", "load a", "answer 1"]);
+}
+
+#[test]
 fn expired_calls_say_whether_they_have_run() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");
@@ -334,7 +367,7 @@ fn few_alarms_run_at_once_and_each_is_postponed_first() {
     let mut record = Record::default();
     record.apply(Order::SetAlarm { name: "ring".into(), at_ms: 0 }, 0, || 0);
     bench.input(Input::Scanned(0, Ok(vec![Due(0, address("a").id), Due(1, address("b").id)])));
-    bench.loaded(&["a"], &Loaded::Found(Version([1; 16]), record.encode(false)));
+    bench.loaded(&["a"], &Loaded::Found(Version([1; 16]), record.encode()));
     assert_eq!(bench.last_write().row.unwrap().due_ms, Some(5_050));
     assert_eq!(bench.take(), ["load a", "write a"]);
     assert_eq!(bench.host.gauges(bench.now, 0).overdue, Duration::from_millis(49));
@@ -465,7 +498,6 @@ fn rows_that_are_kept_for_a_slow_read_hold_up_further_turns() {
 #[test]
 fn a_record_without_any_room_still_parks_and_drops_messages() {
     let mut bench = Bench::new(|config| config.sizes.record = 1_000);
-    bench.input(Input::Settings(Settings { mark: Mark::Rows, has_rows: true, ..Settings::default() }));
 
     let mut record = Record::default();
     for _ in 0..4 {
@@ -491,7 +523,6 @@ fn a_record_without_any_room_still_parks_and_drops_messages() {
 #[test]
 fn a_parked_ask_is_neither_reported_nor_redelivered() {
     let mut bench = Bench::new(|_| {});
-    bench.input(Input::Settings(Settings { mark: Mark::Six, ..Settings::default() }));
     let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
     record.apply(send("b", 1), 0, || 1);
     record.outbox.resend.at_ms = 60_000;

@@ -10,10 +10,9 @@ use driver::core::hashing::stable_hash;
 use serde::{Deserialize, Serialize};
 
 use super::import::Terms;
-use super::keys::Named;
 use super::rows::{Area, Name, PREFIX, RowIndex};
 use super::spill::is_queued;
-use super::{ENTRY, LATEST, Record, Sent, decode_value, encode_value, is_default};
+use super::{ENTRY, LATEST, Record, decode_value, encode_value, is_default};
 use crate::store::{Entry, Key, RowPage, RowRead, Select, Version};
 use crate::wire::{Refusal, Why};
 
@@ -103,27 +102,6 @@ impl Part {
             Ok(part)
         } else {
             Err(damaged())
-        }
-    }
-
-    /// Drops the fields that nodes of protocol 5 refuse, and that a child can do without.
-    pub(crate) fn drop_hints(&mut self) {
-        if let End::Head(head, _) = &mut self.end {
-            head.keys.drop_origins();
-            head.rows.layouts.clear();
-            head.rows.ended_events = None;
-            head.outbox.unmark_asks();
-        }
-
-        for (name, value, _) in &mut self.rows {
-            let plain = match Name::of(name) {
-                Some(Name::Named(_)) => decode_value(value).map(|it| encode_value(&Named { origin: None, ..it })),
-                Some(Name::Parked(_)) => decode_value(value).map(|it| encode_value(&Sent { ask: None, ..it })),
-                _ => continue,
-            };
-            if let Ok(plain) = plain {
-                *value = plain;
-            }
         }
     }
 

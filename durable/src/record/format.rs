@@ -1,28 +1,28 @@
 //! The stored forms of a record: `PHD`, the format's number in one byte, the body, and the XXH3 hash of all that in
 //! eight bytes, little-endian.
 //!
-//! | format | body | written for a child that |
-//! |---|---|---|
-//! | 1 | [`Plain`] in bincode's standard configuration | needs no more |
-//! | 2 | the same, then [`Published`] | has published events |
-//! | 3 | [`Record`] in the value encoding of `docs/internals/values.md`: MessagePack, with the names of fields | has rows, an index, requests, parked or unsent messages, or named keys |
+//! | format | body |
+//! |---|---|
+//! | 1 | [`Plain`] in bincode's standard configuration |
+//! | 2 | the same, then [`Published`] |
+//! | 3 | [`Record`] in the value encoding of `docs/internals/values.md`: MessagePack, with the names of fields |
+//!
+//! Only format 3 is written. A record of another format changes to it with the child's next write.
 //!
 //! Format 3 grows by fields that are omitted while they have their defaults. A release refuses a record with a field
 //! that it does not know, so it never erases one. Rows of the system area are encoded like the body of format 3.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use driver::core::hashing::stable_hash;
 use driver::layer;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Serialize, Serializer};
 use smol_str::SmolStr;
 
 use super::keys::{Caller, Named};
-use super::{
-    Keys, MAX_ENCODED, MAX_RECORD, Outbox, Outcome, Published, Receiver, Record, Schedule, Sent, State, is_default,
-};
+use super::{Keys, MAX_ENCODED, MAX_RECORD, Outbox, Outcome, Published, Receiver, Record, Schedule, Sent, State};
 use crate::wire::{Refusal, Why};
 
 const MAGIC: &[u8; 3] = b"PHD";
@@ -34,15 +34,6 @@ type Plain = (Option<State>, BTreeMap<SmolStr, Schedule>, PlainKeys, PlainOutbox
 type PlainKeys = (BTreeMap<u128, (u64, u64, BTreeMap<u64, Outcome>)>, BTreeMap<SmolStr, (u64, Outcome)>);
 /// The sender's id, its next number, its next resend, and its unsent messages.
 type PlainOutbox = (u128, u64, Schedule, BTreeMap<u64, (Receiver, Bytes)>);
-
-/// Serializes a map with each value converted.
-struct Converted<'a, K, V, T>(&'a BTreeMap<K, V>, fn(&'a V) -> T);
-
-impl<K: Serialize, V, T: Serialize> Serialize for Converted<'_, K, V, T> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_map(self.0.iter().map(|(key, value)| (key, self.1(value))))
-    }
-}
 
 fn damaged(problem: &str) -> Refusal {
     Refusal::new(Why::Unreadable, format!("its record {problem}: import it from an export, or delete the child"))
@@ -63,46 +54,14 @@ pub(crate) fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refus
 }
 
 impl Record {
-    /// Whether only format 3 can hold the record.
-    pub(crate) fn is_extended(&self) -> bool {
-        !is_default(&self.rows)
-            || self.outbox.parked_len() > 0
-            || self.is_importing
-            || self.spilled.is_some()
-            || self.index.is_some()
-            || !self.pending.is_empty()
-    }
-
-    /// Encodes the record in the lowest format that holds it. Without `may_extend`, digests and the schedules of
-    /// messages are dropped rather than written in format 3.
-    pub(crate) fn encode(&self, may_extend: bool) -> Bytes {
-        let mut bytes = Vec::with_capacity(self.size());
+    pub(crate) fn encode(&self) -> Bytes {
+        let body = encode_value(self);
+        let mut bytes = Vec::with_capacity(MAGIC.len() + 1 + body.len() + size_of::<u64>());
         bytes.extend(MAGIC);
-        if self.is_extended() || may_extend && (self.keys.has_details() || !self.outbox.messages.is_empty()) {
-            bytes.push(3);
-            bytes.extend_from_slice(&encode_value(self));
-        } else {
-            bytes.push(if self.published.is_some() { 2 } else { 1 });
-            self.encode_plain(&mut bytes);
-        }
-
+        bytes.push(FORMAT);
+        bytes.extend_from_slice(&body);
         bytes.extend(stable_hash(&bytes).to_le_bytes());
         bytes.into()
-    }
-
-    fn encode_plain(&self, bytes: &mut Vec<u8>) {
-        let Outbox { sender, next, resend, messages, .. } = &self.outbox;
-        let callers = Converted(&self.keys.callers, |it| (it.expires_ms, it.floor, &it.outcomes));
-        let named = Converted(&self.keys.named, |it| (it.expires_ms, &it.outcome));
-        let outbox = (sender, next, resend, Converted(messages, |it| (&it.to, &it.message)));
-        let plain = (&self.state, &self.alarms, (callers, named), outbox);
-        let config = bincode::config::standard();
-        // The results can be ignored: these types always encode, and writing to a `Vec` cannot fail.
-        let _ = bincode::serde::encode_into_std_write(plain, bytes, config);
-
-        if let Some(published) = self.published {
-            let _ = bincode::serde::encode_into_std_write(published, bytes, config);
-        }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
@@ -150,11 +109,19 @@ impl Record {
             at_most: None,
         };
 
-        let messages = messages
-            .into_iter()
-            .map(|(number, (to, message))| (number, Sent::new(to, message)))
-            .collect();
-        let outbox = Outbox { sender, next, resend, messages, ..Outbox::default() };
+        // These formats have one count of attempts for all receivers. It goes to the first message for each.
+        let mut receivers = BTreeSet::new();
+        let mut converted = BTreeMap::new();
+        for (number, (to, message)) in messages {
+            let mut sent = Sent::new(to.clone(), message);
+            if receivers.insert(to) {
+                sent.retry.attempts = resend.attempts;
+            }
+            converted.insert(number, sent);
+        }
+
+        let resend = Schedule { attempts: 0, ..resend };
+        let outbox = Outbox { sender, next, resend, messages: converted, ..Outbox::default() };
         Self { state, alarms, keys, outbox, published, ..Self::default() }
     }
 }

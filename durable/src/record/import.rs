@@ -13,7 +13,6 @@ use super::rows::{Area, Name, RowIndex};
 use super::spill::{Item, is_queued};
 use super::{Outbox, Pending, Published, Record, Sent, Stage, decode_value, encode_value};
 use crate::index::Index;
-use crate::machine::Mark;
 use crate::simulation::Sizes;
 use crate::store::{Entry, Row};
 
@@ -27,7 +26,6 @@ const RESTORED_MESSAGES_MS: u64 = 12 * 3_600_000;
 pub(crate) struct Terms {
     pub(crate) wall_ms: u64,
     pub(crate) expiry_ms: u64,
-    pub(crate) mark: Mark,
     pub(crate) has_rows: bool,
     /// Whether stored events and their epoch are copied, as in a move.
     pub(crate) keeps_events: bool,
@@ -46,11 +44,6 @@ pub(crate) enum Present {
 pub(crate) type Step = (Option<Row>, Vec<Entry>, Option<Arc<Index>>);
 
 impl Terms {
-    /// Whether a record may have format 3.
-    pub(crate) fn may_extend(&self) -> bool {
-        self.mark >= Mark::Rows
-    }
-
     /// Rule 84: gives the unsent messages of an old backup time to arrive. Some had arrived before the backup, so their
     /// receivers must also keep the senders that have expired since. That is safe only if all children are restored.
     pub(crate) fn prolong(&self, part: &mut Part) {
@@ -93,31 +86,20 @@ impl Terms {
 
     /// Converts a part into the form that the store can take.
     pub(crate) fn fit(&self, mut part: Part) -> Result<Part, &'static str> {
-        if (self.mark < Mark::Six || !self.has_rows) && !part.unspill(self.sizes.record) {
-            return Err("its queues do not fit one record: use SQLite or PostgreSQL, and protocol 6 on all nodes");
-        }
-
-        if self.mark < Mark::Six {
-            part.drop_hints();
-        }
-        if self.has_rows && self.may_extend() {
+        if self.has_rows {
             return Ok(part);
         }
+        if !part.unspill(self.sizes.record) {
+            return Err("its queues do not fit one record: use SQLite or PostgreSQL");
+        }
 
-        let problem = match self.may_extend() {
-            true => "it does not fit one record, and the store has no rows: use SQLite or PostgreSQL",
-            false => "it needs record format 3, which is not enabled: upgrade or forget the nodes that `doctor` names",
-        };
+        let problem = "it does not fit one record, and the store has no rows: use SQLite or PostgreSQL";
         let (true, End::Head(mut head, _)) = (part.is_first(), part.end) else { return Err(problem) };
 
         let head = head
             .fold(&part.rows, self.expiry_ms, self.sizes.record)
             .then(|| head.folded())
             .ok_or(problem)?;
-        if head.is_extended() && !self.may_extend() {
-            return Err(problem);
-        }
-
         Ok(Part { start: part.start, rows: Vec::new(), end: End::Head(head.into(), 0) })
     }
 
@@ -148,7 +130,7 @@ impl Terms {
             });
 
             if puts.len() == self.sizes.page {
-                steps.push((head.row(true, 0), std::mem::take(&mut puts), Index::change(&index.take(), &None)));
+                steps.push((head.row(0), std::mem::take(&mut puts), Index::change(&index.take(), &None)));
             }
             puts.push(Entry::new(head.rows.key_to_put(&name, self.wall_ms, &mut *random), value, expires_ms));
         }
@@ -157,7 +139,7 @@ impl Terms {
             End::More(mark) => Record { imported: Some(mark), ..head },
             End::Head(exported, _) => self.renewed(*exported, head, random()),
         };
-        steps.push((last.row(self.may_extend(), 0), puts, Index::change(&index, &last.index)));
+        steps.push((last.row(0), puts, Index::change(&index, &last.index)));
         Some(steps)
     }
 
@@ -165,7 +147,7 @@ impl Terms {
     pub(crate) fn erase(&self, present: Present, random: &mut impl FnMut() -> u128) -> Step {
         let index = Index::change(&self.index_of(&present), &None);
         let head = Record { rows: self.emptied(present, false, random).rows, ..Record::default() };
-        (head.row(self.may_extend(), 0), Vec::new(), index)
+        (head.row(0), Vec::new(), index)
     }
 
     /// The values that the store's index may have for a child. Rule 73: the write that replaces its head replaces them.
@@ -181,7 +163,7 @@ impl Terms {
     fn emptied(&self, present: Present, gets_rows: bool, random: &mut impl FnMut() -> u128) -> Record {
         let (may_have_rows, Record { mut rows, outbox, published, .. }) = match present {
             Present::Absent => (false, Record::default()),
-            Present::Unreadable => (self.may_extend(), Record::default()),
+            Present::Unreadable => (true, Record::default()),
             Present::Found(head) => (head.rows.exists(), *head),
         };
 
@@ -221,15 +203,6 @@ impl Terms {
             head.rows.clean_by(self.expiry_ms);
         }
 
-        if self.mark < Mark::Six {
-            for pending in head.pending.values_mut() {
-                pending.runner = None;
-                pending.abandoned_ms = 0;
-            }
-            for pending in head.pending.values_mut() {
-                pending.notice = None;
-            }
-        }
         head.pending.values_mut().for_each(Self::doubt);
 
         // A child that has never sent a message draws a new id with its first.
@@ -320,7 +293,6 @@ mod tests {
     const TERMS: Terms = Terms {
         wall_ms: 5,
         expiry_ms: 5,
-        mark: Mark::Six,
         has_rows: true,
         keeps_events: false,
         sizes: Sizes::REAL,
@@ -341,7 +313,7 @@ mod tests {
         for (present, next, count) in [(Present::Absent, 5_000, 1), (Present::Found(child(9_000).into()), 9_000, 9_000)]
         {
             let steps = TERMS
-                .import(Part::decode(&child(1).encode(true)).unwrap(), present, &mut || 8)
+                .import(Part::decode(&child(1).encode()).unwrap(), present, &mut || 8)
                 .unwrap();
             let head = Record::decode(&steps[0].0.as_ref().unwrap().body).unwrap();
             assert_eq!((head.outbox.sender, head.outbox.next), (7, next));
@@ -373,17 +345,5 @@ mod tests {
         assert_eq!(head.outbox.messages[&0].until_ms, terms.expiry_ms + RESTORED_MESSAGES_MS);
         assert_eq!((&head.keys.callers[&1], head.rows.keys_until_ms), (&kept, kept_ms));
         assert_eq!(part.rows, [(rows[0].0.clone(), encode_value(&kept), Some(kept_ms)), rows[1].clone()]);
-    }
-
-    #[test]
-    fn a_store_gets_no_format_3_before_it_is_enabled() {
-        let terms = Terms { mark: Mark::Plain, ..TERMS };
-        let mut child = child(1);
-        let part = |child: &Record| terms.fit(Part::decode(&child.encode(true)).unwrap());
-        let steps = terms.import(part(&child).unwrap(), Present::Unreadable, &mut || 8).unwrap();
-        assert_eq!(steps[0].0.as_ref().unwrap().body[3], 2);
-
-        child.outbox.park(0, String::new(), true);
-        assert!(part(&child).unwrap_err().contains("format 3"));
     }
 }

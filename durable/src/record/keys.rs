@@ -226,13 +226,6 @@ impl Keys {
         })
     }
 
-    /// Drops the fields that nodes of protocol 5 refuse.
-    pub(crate) fn drop_origins(&mut self) {
-        for named in self.named.values_mut() {
-            named.origin = None;
-        }
-    }
-
     /// When each entry expires, by the name that its row would have.
     pub(crate) fn expiries(&self) -> impl Iterator<Item = (Bytes, u64)> {
         let callers = self
@@ -271,13 +264,5 @@ impl Keys {
             self.at_most = Some(self.size());
         }
         self.at_most <= Some(room)
-    }
-
-    /// Whether formats 1 and 2 would drop a digest or a count of attempts.
-    pub(super) fn has_details(&self) -> bool {
-        self.named
-            .values()
-            .any(|named| named.digest.is_some() || named.origin.is_some())
-            || self.callers.values().any(|it| it.failing.is_some())
     }
 }

@@ -106,7 +106,7 @@ pub(crate) struct Record {
     /// The place in the export that the import has reached.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) imported: Option<export::Mark>,
-    /// Set while rows hold the alarms, requests and messages. Written only under the mark of protocol 6.
+    /// Set while rows hold the alarms, requests and messages.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) spilled: Option<Box<Spilled>>,
 }
@@ -345,10 +345,10 @@ impl Record {
     }
 
     /// The record as a store takes it. `None` if it holds nothing and has no rows, so that it can be removed.
-    pub(crate) fn row(&self, may_extend: bool, lag_ms: u64) -> Option<Row> {
+    pub(crate) fn row(&self, lag_ms: u64) -> Option<Row> {
         let due_ms = self.due_ms(lag_ms);
         (self.state.is_some() || due_ms.is_some() || self.is_importing).then(|| Row {
-            body: self.encode(may_extend),
+            body: self.encode(),
             due_ms,
             is_deleted: self.state.is_none(),
         })

@@ -64,7 +64,7 @@ pub(crate) struct Sent {
     /// Whether the sender's code has been notified of this parked message.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_reported: bool,
-    /// The request, if the message is or was an ask. Written only under the mark of protocol 6.
+    /// The request, if the message is or was an ask.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) ask: Option<RequestId>,
 }
@@ -144,13 +144,6 @@ impl Outbox {
             .insert(number, Sent { retry: Schedule::default(), error, has_failed, is_reported, ..sent });
     }
 
-    /// Drops the field that nodes of protocol 5 refuse.
-    pub(crate) fn unmark_asks(&mut self) {
-        for sent in self.messages.values_mut().chain(self.parked.values_mut()) {
-            sent.ask = None;
-        }
-    }
-
     /// An empty B-tree keeps its last node, which would double the memory of a small child.
     pub(crate) fn shrink(&mut self) {
         [&mut self.messages, &mut self.parked]
@@ -190,23 +183,6 @@ impl Outbox {
             self.resend.at_ms = self
                 .next_report(wall_ms)
                 .map_or(at_ms, |(report_ms, _)| report_ms.clamp(wall_ms, at_ms));
-        }
-    }
-
-    /// Formats 1 and 2 have one count of attempts for all receivers. Without that count, a sender that sleeps between its
-    /// retries would never back off.
-    pub(crate) fn keep_attempts(&mut self, is_plain: bool) {
-        let fewest = || self.firsts().map(|(_, sent)| sent.retry.attempts).min();
-        self.resend.attempts = is_plain.then(fewest).flatten().unwrap_or(0);
-    }
-
-    /// Gives that count to the first message for each receiver, after a load.
-    pub(crate) fn restore_attempts(&mut self) {
-        let attempts = self.resend.attempts;
-        let mut seen = BTreeSet::new();
-        let plain = self.messages.values_mut().filter(|sent| attempts > 0 && sent.until_ms == 0);
-        for sent in plain.filter(|sent| seen.insert(sent.to.clone())) {
-            sent.retry.attempts = attempts;
         }
     }
 

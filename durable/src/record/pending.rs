@@ -53,7 +53,7 @@ pub struct Pending {
     pub(crate) perhaps: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) is_cancelled: bool,
-    /// The node that runs the current attempt. Written only under the mark of protocol 6, like the next fields.
+    /// The node that runs the current attempt.
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) runner: Option<Runner>,
     /// The deadline of the last attempt that a leave interrupted, or whose runner counted as dead, or 0.

@@ -1,5 +1,5 @@
 //! A *rejection* is the failure of a message whose handler has returned an `Err`. Only a label at the start of the error
-//! distinguishes a rejection, so nodes of protocol 6 read the same records, receipts and inbox.
+//! distinguishes a rejection, in records, in receipts and in the inbox.
 
 use super::{Outbox, Sent, brief};
 

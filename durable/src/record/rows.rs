@@ -39,11 +39,10 @@ pub(crate) struct RowIndex {
     system: Generation,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) logs: BTreeMap<SmolStr, Bounds>,
-    /// By `map/NAME` or `log/NAME`. A map has one from its first `put` under protocol 6.
+    /// By `map/NAME` or `log/NAME`. A stored map that lacks one gets it with its next `put`.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) layouts: BTreeMap<SmolStr, Layout>,
-    /// The epoch and the last number of the stored events that a deletion has ended, while their rows may remain. Written
-    /// only under the mark of protocol 6.
+    /// The epoch and the last number of the stored events that a deletion has ended, while their rows may remain.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) ended_events: Option<(u64, u64)>,
     /// When the last key that has moved to a row expires. After that, calls need not look for their keys in rows.

@@ -29,28 +29,29 @@ fn whole() -> Record {
     record
 }
 
-#[test]
-fn format_1_keeps_its_bytes() {
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-1.bin"), whole().encode(false)).unwrap();
-    }
-    assert_eq!(Record::decode(FIXTURE), Ok(whole()));
-    assert_eq!(whole().encode(false), FIXTURE);
+/// The record that formats 1 and 2 give for [`whole`]: its message has the outbox's count of attempts.
+fn converted() -> Record {
+    let mut record = whole();
+    record.outbox.resend.attempts = 0;
+    record.outbox.messages.get_mut(&0).unwrap().retry.attempts = 1;
+    record
 }
 
 #[test]
-fn format_2_keeps_its_bytes() {
-    let mut record = whole();
+fn format_1_is_read_and_written_as_format_3() {
+    let record = Record::decode(FIXTURE).unwrap();
+    assert_eq!(record, converted());
+
+    let written = record.encode();
+    assert!(written.starts_with(b"PHD\x03"));
+    assert_eq!(Record::decode(&written), Ok(record));
+}
+
+#[test]
+fn format_2_is_read() {
+    let mut record = converted();
     record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
-
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-2.bin");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, record.encode(false)).unwrap();
-    }
-
-    let fixture = std::fs::read(path).unwrap();
-    assert_eq!(record.encode(false), fixture);
-    assert_eq!(Record::decode(&fixture).as_ref(), Ok(&record));
+    assert_eq!(Record::decode(include_bytes!("../../tests/data/record-2.bin")).as_ref(), Ok(&record));
     assert_eq!(record.position(), Position { epoch: 1 << 60, number: 1 });
 }
 
@@ -99,11 +100,11 @@ fn extended() -> Record {
 fn format_3_keeps_its_bytes() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3.bin");
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, extended().encode(true)).unwrap();
+        std::fs::write(path, extended().encode()).unwrap();
     }
 
     let fixture = std::fs::read(path).unwrap();
-    assert_eq!(extended().encode(false), fixture, "a record with rows keeps its format");
+    assert_eq!(extended().encode(), fixture);
     assert_eq!(Record::decode(&fixture), Ok(extended()));
 }
 
@@ -176,41 +177,6 @@ fn layouts_keep_their_bytes() {
 }
 
 #[test]
-fn an_import_for_protocol_5_drops_origins_and_layouts() {
-    let with = |origin: Option<Origin>| {
-        let mut head = extended();
-        let named = CallKey::Named("k".into());
-        head.keys.insert(&named, Outcome::Reply("ok".into()), Some((77, origin)), 8_500);
-
-        let rows = head
-            .keys
-            .clone()
-            .move_out(0, |_| false)
-            .into_iter()
-            .map(|it| (it.key, it.value, it.expires_ms));
-
-        head.rows
-            .layouts
-            .extend(origin.map(|_| ("log/lines".into(), Layout { version: 1, ..Layout::default() })));
-        export::Part {
-            start: export::Mark::default(),
-            rows: rows.collect(),
-            end: export::End::Head(head.into(), 0),
-        }
-    };
-
-    let terms = import::Terms {
-        wall_ms: 5,
-        expiry_ms: 5,
-        mark: crate::machine::Mark::Rows,
-        has_rows: true,
-        keeps_events: false,
-        sizes: crate::simulation::Sizes::REAL,
-    };
-    assert_eq!(terms.fit(with(Some(Origin { form: 4, request: None, principal: None }))), Ok(with(None)));
-}
-
-#[test]
 fn a_record_that_is_full_of_the_smallest_keys_can_be_read() {
     let mut record = Record::default();
     let origin = Origin { form: u64::MAX, request: Some(u64::MAX), principal: Some(u64::MAX) };
@@ -221,7 +187,7 @@ fn a_record_that_is_full_of_the_smallest_keys_can_be_read() {
             .keys
             .insert(&name(number), Outcome::Reply("".into()), Some(identity), u64::MAX);
     }
-    assert!(record.encode(true).len() <= MAX_ENCODED);
+    assert!(record.encode().len() <= MAX_ENCODED);
 }
 
 #[test]
@@ -287,10 +253,10 @@ fn a_marked_ask_and_ended_events_keep_their_bytes() {
 
 fn assert_fixture(path: &str, record: Record) {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, record.encode(true)).unwrap();
+        std::fs::write(path, record.encode()).unwrap();
     }
     let fixture = std::fs::read(path).unwrap();
-    assert_eq!(record.encode(false), fixture);
+    assert_eq!(record.encode(), fixture);
     assert_eq!(Record::decode(&fixture), Ok(record));
 }
 
@@ -384,7 +350,7 @@ fn spilled_queues_keep_their_bytes() {
 }
 
 #[test]
-fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
+fn a_store_without_rows_takes_spilled_queues_into_the_head_or_refuses_them() {
     let (head, items) = spilled();
     let rows = items
         .iter()
@@ -395,15 +361,14 @@ fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
     let terms = import::Terms {
         wall_ms: 5,
         expiry_ms: 5,
-        mark: crate::machine::Mark::Rows,
-        has_rows: true,
+        has_rows: false,
         keeps_events: false,
         sizes: crate::simulation::Sizes::REAL,
     };
 
     let fitted = terms.fit(part.clone()).unwrap();
     let head = fitted.head().unwrap();
-    assert_eq!((fitted.rows.len(), head.spilled.is_some(), head.outbox.messages[&0].ask), (0, false, None));
+    assert_eq!((fitted.rows.len(), head.spilled.is_some()), (0, false));
     assert_eq!((head.alarms.len(), head.pending.len(), head.outbox.parked_len()), (1, 3, 1));
     let first_of_many = export::Part { end: export::End::More(export::Mark::default()), ..part };
     assert!(terms.fit(first_of_many).unwrap_err().contains("do not fit one record"));
@@ -413,14 +378,6 @@ fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
 fn the_name_of_a_long_alarm_fits_a_row() {
     let [one, other] = ["a", "b"].map(|end| spill::alarm_name(&("x".repeat(5_000) + end)));
     assert!(one != other && one.len() < 1_100);
-}
-
-#[test]
-fn format_3_is_written_only_when_it_is_allowed_and_needed() {
-    let mut record = whole();
-    assert_eq!([false, true].map(|may_extend| record.encode(may_extend)[3]), [1, 3]);
-    record.outbox.messages.clear();
-    assert_eq!(record.encode(true)[3], 1);
 }
 
 #[test]
@@ -454,9 +411,9 @@ fn a_tombstone_keeps_the_numbering_of_events_for_a_while() {
     let mut record = Record::default();
     record.apply(Order::Publish { event: "bye".into(), kept_until_ms: 500 }, 0, || 7);
     record.expire_published(499);
-    assert_eq!(record.row(false, 0).map(|row| (row.due_ms, row.is_deleted)), Some((Some(500), true)));
+    assert_eq!(record.row(0).map(|row| (row.due_ms, row.is_deleted)), Some((Some(500), true)));
     record.expire_published(500);
-    assert!(record.row(false, 0).is_none());
+    assert!(record.row(0).is_none());
 }
 
 #[test]
@@ -466,7 +423,7 @@ fn shards_are_fixed() {
 
 #[test]
 fn any_damage_is_noticed() {
-    let bytes = whole().encode(false);
+    let bytes = FIXTURE;
     for at in 0..bytes.len() {
         let mut flipped = bytes.to_vec();
         flipped[at] ^= 0x10;
@@ -476,7 +433,7 @@ fn any_damage_is_noticed() {
     }
 
     assert!(
-        Record::decode(&[&bytes[..], &[0; 2 * MAX_RECORD]].concat())
+        Record::decode(&[bytes, &[0; 2 * MAX_RECORD]].concat())
             .unwrap_err()
             .text
             .contains("the limit is")
@@ -486,7 +443,7 @@ fn any_damage_is_noticed() {
 #[test]
 fn mutated_records_are_read_or_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
-    for bytes in [whole().encode(false), extended().encode(true)].iter().cycle().take(4_000) {
+    for bytes in [FIXTURE.into(), extended().encode()].iter().cycle().take(4_000) {
         let mut body = bytes[4..bytes.len() - 8].to_vec();
         let at = random.random_range(0..body.len());
         body[at] = random.random();
@@ -518,14 +475,10 @@ fn a_tombstone_is_due_when_its_last_key_expires() {
     assert_eq!(record.due_ms(0), Some(7_000));
 
     record.apply(Order::Delete, 0, || 0);
-    assert!(
-        record
-            .row(false, 0)
-            .is_some_and(|row| row.is_deleted && row.due_ms == Some(9_000))
-    );
+    assert!(record.row(0).is_some_and(|row| row.is_deleted && row.due_ms == Some(9_000)));
 
     record.keys.expire(9_000, 0);
-    assert_eq!(record.row(false, 0), None);
+    assert_eq!(record.row(0), None);
 }
 
 #[test]

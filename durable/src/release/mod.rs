@@ -10,8 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use driver::Child;
-use driver::release::Part;
+use driver::release::{EventPart, Part};
+use driver::{Child, Publisher};
 use litemap::LiteMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -78,6 +78,12 @@ impl Release {
                 self.all = self.all.mistake(&place, "list it with `Types::activity`".to_owned());
             }
         }
+        let place = format!("{}/event", D::KIND);
+        if !D::KEEP_EVENTS.is_zero() && !types.parts.contains_key(&place) {
+            self.all = self
+                .all
+                .mistake(&place, "the kind stores its events: list them with `Types::events`".to_owned());
+        }
         if let Err(text) = Typed::<D>(PhantomData).check() {
             self.all = self.all.mistake(D::KIND, text);
         }
@@ -89,7 +95,7 @@ impl Release {
         Self { all: self.all.with_parts(D::KIND, types.parts), ..self }
     }
 
-    /// Adds an ordinary kind: its arguments, messages and replies, and the state of the macro's option `handover`.
+    /// Adds an ordinary kind: its arguments, messages and replies, and the events and the state that its macro declares.
     pub fn child<C: Child>(self) -> Self {
         Self { all: self.all.child::<C>(), ..self }
     }
@@ -97,6 +103,11 @@ impl Release {
     /// Adds an ordinary kind whose own [`Child::prepare_handover`] returns `State::of` an `S`.
     pub fn child_with_state<C: Child, S: Serialize + DeserializeOwned>(self) -> Self {
         Self { all: self.all.child_with_state::<C, S>(), ..self }
+    }
+
+    /// Adds the events of an ordinary kind that implements [`Publisher`] by hand.
+    pub fn events<C: Child + Publisher>(self) -> Self {
+        Self { all: self.all.events::<C>(), ..self }
     }
 
     /// Adds a value of a type that the check cannot describe: an untagged or internally tagged enum, a struct with
@@ -127,7 +138,7 @@ impl Release {
     /// The description of this release's types, as JSON. Commit it with each release that you deploy.
     ///
     /// # Errors
-    /// When a type needs a [sample](Release::sample), or an activity is not listed.
+    /// When a type needs a [sample](Release::sample), or an activity or a stored event is not listed.
     pub fn describe(&self) -> Result<String, Problems> {
         self.all.describe().map_err(Problems::from_driver)
     }
@@ -141,7 +152,8 @@ impl Release {
     }
 
     /// [`Release::check`] against a file, for a unit test. If the environment variable `PROCESS_HUB_RECORD_RELEASE` is
-    /// set, it writes this release's description to the file instead, and keeps that file's notes on removed parameters.
+    /// `1` or `true`, it writes this release's description to the file instead, and keeps that file's notes on removed
+    /// parameters.
     ///
     /// # Panics
     /// When the check finds a problem, a waiver such as [`Release::unused`] excuses nothing, or the file cannot be used.
@@ -152,7 +164,7 @@ impl Release {
 }
 
 impl<D: Durable> Types<D> {
-    /// The kind's state, messages, queries and replies.
+    /// The kind's state, messages, queries and replies, and the events that its macro declares.
     pub fn new() -> Self {
         fn state<D: Durable>(version: u32, bytes: &[u8]) -> Result<D, String> {
             read_state(Some(State { version, bytes: Bytes::copy_from_slice(bytes) })).map_err(|refusal| refusal.text)
@@ -162,6 +174,7 @@ impl<D: Durable> Types<D> {
         let state = Versioned {
             read: Box::new(|version, bytes, _| state::<D>(version, bytes).map(|it| encode_value(&it))),
             has_key: |_| true,
+            retired: D::RETIRED_FIELDS,
             stored: Stored {
                 version: D::VERSION,
                 reads: D::READS,
@@ -177,12 +190,24 @@ impl<D: Durable> Types<D> {
             .with("message", Part::requests::<D::Message>(D::__MESSAGES, D::__ANSWERS))
             .with("query", Part::requests::<D::Query>(D::__QUERIES, &[]));
         let types = types.with("reply", Part::of::<D::Reply>());
+
+        let mut event = EventPart::default();
+        D::__show_event(&mut event);
+        let types = event.0.into_iter().fold(types, |types, part| types.with("event", part));
         let types = D::ALARM_NAMES
             .iter()
             .fold(types, |types, name| types.with(&format!("alarm/{name}"), Part::of::<()>()));
         Results::<D>::declared()
             .asked_kinds()
             .fold(types, |types, kind| types.with(&format!("ask/{kind}"), Part::of::<()>()))
+    }
+
+    /// Adds the events of a kind that implements [`Publisher`] by hand.
+    pub fn events(self) -> Self
+    where
+        D: Publisher,
+    {
+        self.with("event", Part::of::<D::Event>())
     }
 
     /// Adds a map.
@@ -237,7 +262,10 @@ impl<D: Durable> Types<D> {
                 .map_err(|refusal| format!("a row {}", refusal.text))
         });
 
-        self.with_versions::<V>(&table.label(), Versioned { read, has_key, stored, index: None })
+        self.with_versions::<V>(
+            &table.label(),
+            Versioned { read, has_key, retired: D::RETIRED_FIELDS, stored, index: None },
+        )
     }
 
     fn with_versions<T: Serialize + DeserializeOwned>(mut self, name: &str, versioned: Versioned) -> Self {
@@ -245,7 +273,9 @@ impl<D: Durable> Types<D> {
         self.versioned.insert(format!("{}/{name}", D::KIND), versioned.clone());
 
         let version = versioned.stored.version;
-        let part = Part::stored::<T>(versioned.clone(), move |bytes| versioned.read_recorded(version, bytes));
+        let part = Part::stored::<T>(versioned.clone(), D::RETIRED_FIELDS, move |bytes| {
+            versioned.read_recorded(version, bytes)
+        });
         self.with(name, part)
     }
 

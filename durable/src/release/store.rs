@@ -12,7 +12,7 @@ use crate::error::{DurableError, ErrorKind};
 use crate::handle::BATCH;
 use crate::machine::space;
 use crate::record::export::after;
-use crate::record::rows::Name;
+use crate::record::rows::{Layout, Name};
 use crate::record::spill::{Item, is_item};
 use crate::record::{Keys, MAX_RECORD, Pending, Record, Sent, Stage, decode_value};
 use crate::store::{Key, ListPage, Listing, Loaded, Read, RowRead, StateStore};
@@ -45,7 +45,8 @@ type Child<'a> = (&'a str, &'a ChildId);
 
 impl Release {
     /// Decodes all that the listed durable kinds have in a hub's store: states, rows, pending requests and their results, unsent
-    /// and parked messages, and remembered replies. It also runs conversions and indexes. It needs no node, and sends
+    /// and parked messages, and remembered replies. It also runs conversions and indexes, and finds stored fields
+    /// that a turn would refuse to erase. It needs no node, and sends
     /// the store only reads, so the deployed release can go on meanwhile.
     ///
     /// # Errors
@@ -128,9 +129,12 @@ impl Scan<'_> {
     fn head(&mut self, child: Child<'_>, head: &Record) {
         let kind = child.0;
         if let Some(state) = &head.state {
-            self.run(child, format!("{kind}/state"), |part| match part.index {
-                Some((_, index)) => index(state.version, &state.bytes).map(drop),
-                None => Ok(()),
+            self.run(child, format!("{kind}/state"), |part| {
+                part.check_stored(state.version, &state.bytes, &Layout::default())?;
+                match part.index {
+                    Some((_, index)) => index(state.version, &state.bytes).map(drop),
+                    None => Ok(()),
+                }
             });
         }
 
@@ -180,7 +184,7 @@ impl Scan<'_> {
                 return self.run(child, format!("{}/{label}", child.0), |part| {
                     let (version, bytes) = value.split_first_chunk().ok_or("a row is damaged")?;
                     let fits = (part.has_key)(key).then_some(()).ok_or("a row has a key of another type");
-                    (part.read)(u32::from_be_bytes(*version), bytes, &layout).and(Ok(fits?))
+                    part.check_stored(u32::from_be_bytes(*version), bytes, &layout).and(Ok(fits?))
                 });
             }
             (_, Some(Name::Parked(_))) => decode_value(value).map(|sent| self.message(child, &sent)),

@@ -12,6 +12,7 @@ use serde_json::Value;
 use crate::index::{Declared, Index, IndexValue};
 use crate::record::rows::Layout;
 use crate::record::{digest, is_default};
+use crate::rewrite::unknown_parts;
 
 /// Decodes a value of the given version, with any conversion. Returns the value encoded again.
 pub(super) type Read = Box<dyn Fn(u32, &[u8], &Layout) -> Result<Bytes, String> + Send + Sync>;
@@ -24,6 +25,8 @@ type Indexed = BTreeMap<String, IndexValue>;
 pub(super) struct Versioned {
     pub(super) read: Read,
     pub(super) has_key: fn(&[u8]) -> bool,
+    /// The kind's `RETIRED_FIELDS`.
+    pub(super) retired: &'static [&'static str],
     pub(super) stored: Stored,
     /// Only a state has this.
     pub(super) index: Option<(Declared, IndexState)>,
@@ -51,6 +54,20 @@ impl Versioned {
     pub(super) fn read_recorded(&self, version: u32, bytes: &[u8]) -> Result<Bytes, String> {
         self.rewrite(version, bytes)
             .unwrap_or_else(|| Err("the value causes a panic".to_owned()))
+    }
+
+    /// Fails if this release cannot read a stored value, or would refuse a turn that writes the value again.
+    pub(super) fn check_stored(&self, version: u32, bytes: &[u8], layout: &Layout) -> Result<(), String> {
+        let written = (self.read)(version, bytes, layout)?;
+        let rewrite = |bytes: &[u8]| (self.read)(version, bytes, layout).ok();
+        let mut parts = unknown_parts(bytes, &written, version < self.stored.version, &rewrite).into_iter();
+        match parts.find(|part| !self.retired.contains(&part.name.as_str())) {
+            Some(part) => Err(format!(
+                "a turn would erase `{}`: add an `alias`, or list that name in the kind's `RETIRED_FIELDS`",
+                part.name
+            )),
+            None => Ok(()),
+        }
     }
 
     /// `None` if the kind has no index, or cannot index this invented state.
@@ -140,6 +157,8 @@ fn conversion(change: &Change<'_>, old: &Stored, part: &Versioned) -> Vec<Findin
     if !converts {
         change.add_losses(&mut found, &|bytes| part.read_recorded(old.version, bytes));
     }
+    let mend = format!("read and convert it in `{migrate}`");
+    change.judge_removed_fields(&mut found, &|bytes| read(old.version, bytes), &mend);
 
     if new.version <= old.reads {
         // The last release accepts the new version, and writes it too: in its own shape, which nothing converts.

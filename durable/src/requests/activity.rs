@@ -143,7 +143,7 @@ pub struct ActivityError {
     pub(crate) perhaps: bool,
     /// How the activity ends, if it gets no further attempt.
     pub(crate) end: Option<FailureKind>,
-    /// The pause before the next attempt, in place of the default back-off. A host of protocol 5 ignores it.
+    /// The pause before the next attempt, in place of the default back-off.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) pause_ms: Option<u64>,
 }

@@ -23,9 +23,9 @@ use self::table::{Table, Versions};
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
 use crate::machine::{Changes, Page, Ran};
-use crate::record::Order;
 use crate::record::rows::{Bounds, Layout};
-use crate::rewrite::unknown_part;
+use crate::record::{Order, encode_value};
+use crate::rewrite::{Unknown, unknown_parts};
 use crate::store::{Entry, Select};
 use crate::tasks::{Reader, lock};
 use crate::wire::Refusal;
@@ -53,10 +53,10 @@ pub struct Rows {
     changed_layouts: BTreeSet<SmolStr>,
     /// The rows that the callback has read with a version above their map's own.
     newer: Mutex<BTreeMap<Bytes, u32>>,
-    /// The latest rows that the callback has read without a conversion, and their size in bytes.
+    /// The latest rows that the callback has read, and their size in bytes.
     originals: Mutex<(BTreeMap<Bytes, Bytes>, usize)>,
-    /// Names a part of a replaced row that this release does not know.
-    pub(crate) erased: Option<String>,
+    /// The parts of the replaced rows that this release does not know.
+    pub(crate) erased: Vec<Unknown>,
     /// Set by a change that must refuse the whole call, even if the callback ignores the error.
     pub(crate) refusal: Option<Refusal>,
     logs: BTreeMap<SmolStr, Bounds>,
@@ -87,7 +87,7 @@ impl Rows {
             changed_layouts: BTreeSet::new(),
             newer: Mutex::default(),
             originals: Mutex::default(),
-            erased: None,
+            erased: Vec::new(),
             refusal: None,
             logs,
             changed_logs: BTreeSet::new(),
@@ -219,9 +219,9 @@ impl Rows {
         }
 
         self.changed_bytes = bytes;
-        if let (Some(stored), Some(_), None) = (lock(&self.originals).0.remove(&name), value, &self.erased) {
-            let unknown = layer::decode::<V>(&stored).ok().and_then(|read| unknown_part(&stored, &read));
-            self.erased = unknown.map(|part| format!("{part} of a row in `{}`", table.name));
+        let original = lock(&self.originals).0.remove(&name);
+        if let (Some(stored), Some(_)) = (original, value) {
+            self.note_erased(table, &stored, &before);
         }
         self.changes.insert(name, row);
 
@@ -231,6 +231,25 @@ impl Rows {
         }
 
         Ok(())
+    }
+
+    /// Notes the parts of a stored row that this release does not know, now that the row is replaced.
+    fn note_erased<V: Serialize + DeserializeOwned>(&mut self, table: Table<V>, row: &[u8], layout: &Layout) {
+        let Some((version, stored)) = row.split_first_chunk() else { return };
+        let kind = self.kind;
+        let rewrite = |bytes: &[u8]| {
+            let value = table.decode(&[version, bytes].concat(), kind, layout).ok()?;
+            Some(encode_value(&value))
+        };
+        let Some(written) = rewrite(stored) else { return };
+
+        let is_converted = u32::from_be_bytes(*version) < table.versions(kind).0;
+        for part in unknown_parts(stored, &written, is_converted, &rewrite) {
+            let part = part.in_table(table.name);
+            if !self.erased.contains(&part) {
+                self.erased.push(part);
+            }
+        }
     }
 
     /// Decodes a row of a map, and keeps its bytes and a later release's version for a `put` of that row.
@@ -247,14 +266,12 @@ impl Rows {
         }
 
         let value = table.decode(stored, self.kind, layout)?;
-        if version >= table.versions(self.kind).0 {
-            let mut originals = lock(&self.originals);
-            if originals.1 > MAX_ORIGINAL_BYTES {
-                *originals = Default::default();
-            }
-            originals.1 += name.len() + stored.len();
-            originals.0.insert(name.clone(), stored.slice(size_of_val(&version)..));
+        let mut originals = lock(&self.originals);
+        if originals.1 > MAX_ORIGINAL_BYTES {
+            *originals = Default::default();
         }
+        originals.1 += name.len() + stored.len();
+        originals.0.insert(name.clone(), stored.clone());
 
         Ok(value)
     }

@@ -15,7 +15,7 @@ use super::state::work::{Sort, WorkMeters};
 use crate::env::Env;
 use crate::error::DurableError;
 use crate::machine::repeat::may_pass;
-use crate::machine::{Address, Input, Launch, Mark, Mishap, Note, Permit, Retried};
+use crate::machine::{Address, Input, Launch, Mishap, Note, Permit, Retried};
 use crate::record::{Outcome, millis};
 use crate::requests::{ActivityError, AnyActivity, Attempt};
 use crate::wire::{Answer, Attempted, Op, Request};
@@ -64,11 +64,6 @@ pub(super) async fn run_activity(node: &DurableLayer, address: Address, launch: 
     if let Some(error) = trouble {
         note(Mishap::AttemptFailed, error.text.clone());
         node.note(&address, &Note::Retries(Retried::Activity, name.into(), launch.number, error.text.clone()));
-    }
-
-    // Rule 79: a host of protocol 5 would pass the failure on at once, so the attempt ends by its deadline instead.
-    if is_interrupted && node.terms().mark < Mark::Six {
-        return Input::Attempted(launch.attempt, launch.permit);
     }
 
     let may_have_effect = result.as_ref().err().is_none_or(|error| error.perhaps);

@@ -6,12 +6,12 @@
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
+use driver::Runtime;
 use driver::core::id::Member;
 use driver::layer::Symptom;
-use driver::{HubCheckup, NodeId, Runtime};
 
 use super::{DurableLayer, State, keeper, one_each};
-use crate::machine::{Control, Controller, Input, Mark, Warning};
+use crate::machine::{Control, Controller, Input, Warning};
 use crate::store::{StateStore, StoreError, StoreId, StoreTrouble, Written};
 
 const LOG: &str = "process_hub_durable::driver::control";
@@ -29,9 +29,6 @@ pub(super) struct Probing {
     rows: Option<Result<(), StoreError>>,
     /// The last warning in the log.
     warned: Option<Discriminant<Warning>>,
-    /// The nodes that were last logged as holding the mark back, and the step that the mark awaits from them.
-    older: Vec<NodeId>,
-    awaited_step: &'static str,
     /// Whether this node has its store labels.
     is_offered: bool,
 }
@@ -41,27 +38,10 @@ fn writer(member: &Member) -> String {
     format!("{}#{}", member.node, member.boot.0)
 }
 
-/// The step that the mark awaits from the `older` nodes. The protocol of an `absent` node is unknown, so that node may
-/// need no upgrade: the nodes of a new cluster are absent until they have joined each other.
-fn awaited_step(older: &[NodeId], absent: &[NodeId]) -> &'static str {
-    if older.iter().all(|node| absent.contains(node)) {
-        "have joined or are forgotten"
-    } else {
-        "are upgraded or forgotten"
-    }
-}
-
 impl Probing {
     pub(super) fn new(hub: &driver::Hub) -> Result<Self, String> {
         let controller = Controller::new(hub.id().as_str(), writer(hub.member())).map_err(|error| error.to_string())?;
-        Ok(Self {
-            controller,
-            rows: None,
-            warned: None,
-            older: Vec::new(),
-            awaited_step: "",
-            is_offered: false,
-        })
+        Ok(Self { controller, rows: None, warned: None, is_offered: false })
     }
 
     pub(super) fn is_offered(&self) -> bool {
@@ -118,7 +98,7 @@ impl Probing {
         };
 
         for _ in 0..ATTEMPTS {
-            let Some(stored) = self.controller.control().filter(|it| it.mark() >= Mark::Six) else { return };
+            let Some(stored) = self.controller.control() else { return };
             let mut wanted = stored.clone();
             add(&mut wanted);
             if wanted == *stored {
@@ -163,63 +143,24 @@ impl Probing {
     }
 
     /// Writes the control record if that is due, or if other writes have failed: its result shows whether the store
-    /// takes writes at all. Raises the mark once every node that the hub remembers speaks its protocol. Only for a node
-    /// that has joined, and so knows those nodes.
+    /// takes writes at all. Only for a node that has joined, since the members would take any other for a stranger.
     pub(super) async fn keep_control(&mut self, node: &DurableLayer) {
-        let Some(stored) = self.controller.control().map(Control::mark) else { return };
-        let may_rise = stored.later().next().is_some();
-        let checkup = if may_rise { node.layer.checkup().await } else { None };
-        let mark = match &checkup {
-            Some(checkup) => self.common_mark(node, stored, checkup),
-            None => stored,
-        };
-
-        self.warn(node);
-        if let Some(control) = self.controller.control() {
-            report_old_nodes(node, control);
-        }
-
+        let Some(control) = self.controller.control() else { return };
         let kinds = &node.state.names[..];
-        let has_news = mark > stored || self.controller.control().is_some_and(|control| control.lacks_kinds(kinds));
-        if has_news || self.controller.is_due(node.now()) || node.state.condition.health().doubts_writes() {
-            let change = |control: &mut Control| {
-                control.raise(mark);
-                control.add_kinds(kinds);
-            };
-            let mut written = self.write_control(node, change).await;
+        let lacks_kinds = control.lacks_kinds(kinds);
+        if control.has_unknown_mark() {
+            report_later_mark(node);
+        }
+        self.warn(node);
+
+        if lacks_kinds || self.controller.is_due(node.now()) || node.state.condition.health().doubts_writes() {
+            let mut written = self.write_control(node, |control| control.add_kinds(kinds)).await;
             let has_lost = written == Ok(false);
             if has_lost {
                 written = self.read_control(node).await.map(|()| false);
             }
             node.state.condition.wrote_control(written.map(drop));
         }
-    }
-
-    /// The highest mark whose protocol all nodes speak, but at least `stored`. Logs the nodes that hold the next one back.
-    fn common_mark(&mut self, node: &DurableLayer, stored: Mark, checkup: &HubCheckup) -> Mark {
-        let hub = node.layer.hub().id();
-        let mut mark = stored;
-        for next in stored.later() {
-            let older: Vec<_> = checkup.nodes_below(next.protocol()).cloned().collect();
-            if older.is_empty() {
-                mark = next;
-                continue;
-            }
-
-            // An absent node counts as protocol 0.
-            let absent: Vec<_> = checkup.nodes_below(1).cloned().collect();
-            let step = awaited_step(&older, &absent);
-            if older != self.older || step != self.awaited_step {
-                let protocol = next.protocol();
-                let held_by = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
-                crate::log::info!(target: LOG, %hub, protocol, held_by, "durable children get the features of this protocol once these nodes {step}");
-                self.older = older;
-                self.awaited_step = step;
-            }
-            break;
-        }
-
-        mark
     }
 
     /// Logs the controller's warning, unless the previous call has found one of the same sort.
@@ -291,35 +232,11 @@ impl Probing {
     }
 }
 
-/// Reports the members that have joined with a protocol from before the store's mark.
-fn report_old_nodes(node: &DurableLayer, control: &Control) {
-    let protocols = node.layer.hub().operator().protocols();
-    let needed = control.mark().protocol();
-    let old = Vec::from_iter(protocols.iter().filter(|(_, it)| **it < needed).map(|(node, _)| node.as_str()));
-    let problem = match &old[..] {
-        _ if control.has_unknown_mark() => "a later release than this node's".to_owned(),
-        [] => return,
-        old => format!("protocol {needed}, but these nodes speak an older one: {}", old.join(", ")),
-    };
+fn report_later_mark(node: &DurableLayer) {
+    let message = "the store is past the point of no return: it needs a later release than this node's";
+    let remedy = "upgrade or stop this node: it refuses sound records";
 
-    let message = format!("the store is past the point of no return to older releases: it needs {problem}");
-    let remedy = "upgrade or stop those nodes, and remove --max-protocol: an older release refuses sound records";
-
-    // Finding `node_too_old` (warning): while a member speaks an
-    //   [older protocol](../operate/older-builds.md) than the store needs
+    // Finding `node_too_old` (warning): while the store needs a [later release](../operate/upgrading.md) than the node's
     node.layer
-        .warn(OLD_NODE_LASTS, Symptom::new("node_too_old", "the store is newer", &message, remedy));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_member_with_an_older_protocol_is_asked_to_upgrade() {
-        let older = ["n2", "n3"].map(|name| NodeId::new(name).unwrap());
-        assert_eq!(awaited_step(&older, &older), "have joined or are forgotten");
-        assert_eq!(awaited_step(&older, &older[..1]), "are upgraded or forgotten");
-        assert_eq!(awaited_step(&older, &[]), "are upgraded or forgotten");
-    }
+        .warn(OLD_NODE_LASTS, Symptom::new("node_too_old", "the store is newer", message, remedy));
 }

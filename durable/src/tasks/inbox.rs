@@ -13,7 +13,7 @@ use super::inbox_health::{report_inbox, report_refused_relay, survey_inbox};
 use super::state::storage::STORE_TIMEOUT;
 use super::{AnyKind, DurableLayer, Waiter, lock};
 use crate::machine::relay::{self, Fate, LONGEST_PAUSE, Recipient, Relay, SHORTEST_PAUSE};
-use crate::machine::{Address, CallId, Input, Mark, Note};
+use crate::machine::{Address, CallId, Input, Note};
 use crate::record::Origin;
 use crate::store::inbox::{InboxChange, InboxMessage};
 use crate::store::{InboxStore, StoreError, StoreTrouble, shard_of};
@@ -41,7 +41,8 @@ struct Relaying {
 
 #[cfg(feature = "json")]
 fn decode(kind: &dyn AnyKind, text: &str) -> Result<Bytes, String> {
-    let message = kind.encode_json(&serde_json::from_str(text).map_err(|error| error.to_string())?, false)?;
+    let json = serde_json::from_str(text).map_err(|error| error.to_string())?;
+    let message = kind.encode_json(&json, super::JsonRequest::Queued)?;
     if kind.is_result(&message) {
         Err(IS_RESULT.to_owned())
     } else {
@@ -54,12 +55,9 @@ fn decode(_: &dyn AnyKind, _: &str) -> Result<Bytes, String> {
     Err("its node lacks the feature `json`".to_owned())
 }
 
-/// Rule 107: applications can send only under the mark of protocol 6, because an older node would neither take their
-/// messages nor copy them.
 pub(super) fn may_have_inbox(node: &DurableLayer) -> bool {
-    let mark = node.terms().mark;
     let has_rows = node.terms().has_rows;
-    cfg!(feature = "json") && mark >= Mark::Six && has_rows && node.state.storage.inbox().is_ok()
+    cfg!(feature = "json") && has_rows && node.state.storage.inbox().is_ok()
 }
 
 /// Returns whether the relay has started.
@@ -268,7 +266,7 @@ impl Relaying {
         let post = Some(Post { number: stored.number, after: after.replace(number) });
         let request = Request::new(id, Op::Call { key, message });
         self.node
-            .input(Input::Call(kind, number, Request { wait_ms, is_strict: true, origin, post, ..request }));
+            .input(Input::Call(kind, number, Request { wait_ms, origin, post, ..request }));
         answer
     }
 }

@@ -140,7 +140,9 @@ async fn probe_store(node: DurableLayer) {
         node.state.condition.probed(node.layer.now(), opened);
 
         if is_open {
-            node.keep_control_if_joined().await;
+            if hub.joined().now_or_never().is_some() {
+                node.state.probing.lock().await.keep_control(&node).await;
+            }
             announce_idle(&node).await;
         }
         node.state.probing.lock().await.offer(&node).await;
@@ -156,7 +158,7 @@ async fn keep_shards(node: DurableLayer) {
         return;
     }
 
-    // Before the first shard runs, so that a new hub has rows from its first call.
+    // Before the first shard runs, so that the store has its mark and its kinds before it has a child.
     node.state.probing.lock().await.keep_control(&node).await;
 
     let mut has_relay = false;

@@ -19,9 +19,9 @@ use crate::env::Env;
 use crate::index::{Declared, Index};
 use crate::kind::{Durable, OldState, Parked, decode_message, decode_query};
 use crate::machine::{Address, Job, KindConfig, Note, Ran, Work, space};
-use crate::record::{MAX_RECORD, Order, Pending, Receiver, State, brief};
+use crate::record::{MAX_RECORD, Order, Pending, Receiver, State, brief, encode_value};
 use crate::requests::{AnyActivity, Results};
-use crate::rewrite::unknown_part;
+use crate::rewrite::{Unknown, unknown_parts, would_erase};
 use crate::rows::{Rows, Source};
 use crate::turn::Turn;
 use crate::wire::{Answer, MAX_MESSAGE, Refusal, Request, Why};
@@ -36,6 +36,16 @@ pub(crate) enum Payload {
     Message,
     Query,
     Reply,
+}
+
+/// The use of a request that is given as JSON.
+#[cfg(feature = "json")]
+#[derive(Clone, Copy)]
+pub(crate) enum JsonRequest {
+    Call,
+    Query,
+    /// A message from the inbox.
+    Queued,
 }
 
 pub(crate) trait AnyKind: Send + Sync {
@@ -69,7 +79,7 @@ pub(crate) trait AnyKind: Send + Sync {
 
     /// Encodes a message, or a query.
     #[cfg(feature = "json")]
-    fn encode_json(&self, json: &Value, is_query: bool) -> Result<Bytes, String>;
+    fn encode_json(&self, json: &Value, sort: JsonRequest) -> Result<Bytes, String>;
     #[cfg(feature = "json")]
     fn reply_as_json(&self, reply: &[u8]) -> Result<Value, String>;
     #[cfg(feature = "json")]
@@ -200,17 +210,20 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 
     #[cfg(feature = "json")]
-    fn encode_json(&self, json: &Value, is_query: bool) -> Result<Bytes, String> {
-        fn convert<T: serde::Serialize + serde::de::DeserializeOwned>(json: &Value) -> Result<Bytes, String> {
+    fn encode_json(&self, json: &Value, sort: JsonRequest) -> Result<Bytes, String> {
+        fn convert<T: serde::Serialize + serde::de::DeserializeOwned>(
+            json: &Value,
+            signatures: &[layer::Signature],
+        ) -> Result<Bytes, String> {
             let request = T::deserialize(json).map_err(|error| error.to_string())?;
             crate::Distortion::of(&request).map_or(Ok(()), |distortion| Err(distortion.to_string()))?;
-            layer::encode(&request, MAX_MESSAGE).map_err(|error| error.to_string())
+            layer::encode_request(&request, signatures, MAX_MESSAGE).map_err(|error| error.to_string())
         }
 
-        if is_query {
-            convert::<D::Query>(json)
-        } else {
-            convert::<D::Message>(json)
+        match sort {
+            JsonRequest::Call => convert::<D::Message>(json, D::__MESSAGES),
+            JsonRequest::Query => convert::<D::Query>(json, D::__QUERIES),
+            JsonRequest::Queued => convert::<D::Message>(json, &[]),
         }
     }
 
@@ -233,19 +246,14 @@ pub(crate) async fn run<D: Durable>(
     rows: Option<Source>,
 ) -> Result<Ran, Refusal> {
     let Job { state, published, logs, layouts, work, principal, .. } = job;
-    let misfit = |error| {
-        Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
-    };
     let version = state.as_ref().map_or(D::VERSION, |state| state.version.max(D::VERSION));
 
-    // `migrate_state` drops fields on purpose.
-    let may_erase = !matches!(work, Work::Query(_)) && state.as_ref().is_some_and(|state| state.version >= D::VERSION);
     let before = state.as_ref().map(|state| state.bytes.clone());
-    let mut child = read_state::<D>(state)?;
-    let unknown = before
-        .as_ref()
-        .filter(|_| may_erase)
-        .and_then(|stored| unknown_part(stored, &child));
+    let mut child = read_state::<D>(state.clone())?;
+    let mut unknown = match state {
+        Some(state) if !matches!(work, Work::Query(_)) => unknown_in_state(&state, &child),
+        _ => Vec::new(),
+    };
 
     let rows = Rows::new::<D>(rows, version, logs, layouts);
     let mut turn = Turn::begin(address.id.clone(), env, sender(&work), published, rows);
@@ -254,13 +262,15 @@ pub(crate) async fn run<D: Durable>(
     let mut rolls_back = false;
     let reply = match &work {
         Work::Query(query) => {
-            let reply = child.query_rows(decode_query::<D>(query).map_err(misfit)?, &turn.rows).await;
+            let query = read_request::<D, _>(&turn.env, address, query, D::__QUERIES)?;
+            let reply = child.query_rows(query, &turn.rows).await;
             let reply = layer::encode(&reply, MAX_MESSAGE);
             let done = |reply| Ran::Done { state: None, orders: Vec::new(), reply };
             return Ok(reply.map_or_else(|error| Ran::Failed(format!("its reply cannot be sent: {error}")), done));
         }
         Work::Handle(message) | Work::Receive { message, .. } => {
-            let reply = child.handle(decode_message::<D>(message).map_err(misfit)?, &mut turn).await;
+            let message = read_request::<D, _>(&turn.env, address, message, D::__MESSAGES)?;
+            let reply = child.handle(message, &mut turn).await;
             encode_reply::<D>(&reply, &mut rolls_back)
         }
         Work::Result(pending) => {
@@ -301,10 +311,10 @@ pub(crate) async fn run<D: Durable>(
         return Ok(Ran::Done { state: None, orders: Vec::new(), reply: reply.clone() });
     }
 
-    if let Some(part) = unknown.map(|part| format!("{part} of its state")).or(turn.rows.erased.take())
-        && let (Env::Node(node), Ok(_), false) = (&turn.env, &reply, turn.orders.contains(&Order::Delete))
-    {
-        node.state.reporter.erased(node.layer.now(), address, &part);
+    // Only a turn that writes the child can erase anything, and a deletion does so on purpose.
+    if reply.is_ok() && !turn.orders.contains(&Order::Delete) {
+        unknown.append(&mut turn.rows.erased);
+        check_erasure::<D>(&turn.env, address, unknown)?;
     }
     turn.orders.extend(turn.rows.into_orders());
 
@@ -319,6 +329,54 @@ pub(crate) async fn run<D: Durable>(
         (Ok(reply), Ok(bytes)) => Ran::Done { state: Some(State { version, bytes }), orders: turn.orders, reply },
         (Err(text), _) | (_, Err(text)) => Ran::Failed(text),
     })
+}
+
+/// Decodes a message or a query, and reports an argument that is ignored.
+fn read_request<D: Durable, T: serde::de::DeserializeOwned>(
+    env: &Env,
+    address: &Address,
+    bytes: &[u8],
+    signatures: &[layer::Signature],
+) -> Result<T, Refusal> {
+    let decoded = layer::decode_request(bytes, signatures).map_err(|error| {
+        Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
+    })?;
+
+    if let (Some(argument), Env::Node(node)) = (&decoded.ignored, env) {
+        layer::report_ignored_argument(node.layer.hub(), D::KIND, &address.id, argument, "a message");
+    }
+    Ok(decoded.value)
+}
+
+/// The parts of a stored state that `child`, which was read from it, has lost.
+fn unknown_in_state<D: Durable>(state: &State, child: &D) -> Vec<Unknown> {
+    let rewrite = |bytes: &[u8]| {
+        let state = State { version: state.version, bytes: Bytes::copy_from_slice(bytes) };
+        read_state::<D>(Some(state)).ok().map(|child| encode_value(&child))
+    };
+    unknown_parts(&state.bytes, &encode_value(child), state.version < D::VERSION, &rewrite)
+}
+
+/// Refuses a turn that would erase a part that neither the kind nor an operator has retired.
+fn check_erasure<D: Durable>(env: &Env, address: &Address, mut parts: Vec<Unknown>) -> Result<(), Refusal> {
+    parts.retain(|part| !D::RETIRED_FIELDS.contains(&part.name.as_str()));
+    let node = if let Env::Node(node) = env { Some(node) } else { None };
+    let is_retired =
+        |part: &Unknown| node.is_some_and(|node| layer::is_retired_by_label(node.layer.hub(), D::KIND, &part.name));
+    let (retired, kept): (Vec<_>, Vec<_>) = parts.into_iter().partition(is_retired);
+
+    if !kept.is_empty() {
+        let text = would_erase(D::KIND, &kept);
+        if let Some(node) = node {
+            node.state.reporter.erasure_refused(node.layer.now(), address, &text);
+        }
+        return Err(Refusal::new(Why::Newer, text));
+    }
+
+    if let Some((node, part)) = node.zip(retired.first()) {
+        node.state.reporter.erased(node.layer.now(), address, &part.to_string());
+    }
+    Ok(())
 }
 
 fn encode_reply<D: Durable>(reply: &D::Reply, rolls_back: &mut bool) -> Result<Bytes, String> {

@@ -93,7 +93,7 @@ impl fmt::Debug for Stopping {
 fn has_taker(node: &DurableLayer, kind: usize) -> bool {
     let Some(identity) = node.state.condition.identity() else { return false };
     let hub = node.layer.hub();
-    let view = view(&node.layer, node.terms().mark, &label(identity, node.state.names[kind]));
+    let view = view(&node.layer, &label(identity, node.state.names[kind]));
     hub.operator().steering().nodes.iter().any(|(node, steering)| {
         let is_able = view.seats.get(node).is_some_and(|seat| seat.weight > 0 && !seat.is_failing);
         is_able && *node != hub.member().node && steering.labels.iter().all(|label| label != LEAVING)

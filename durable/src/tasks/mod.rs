@@ -23,9 +23,10 @@ use std::time::Duration;
 
 use driver::layer::{Callback, Layer, Scope, current_trace};
 use driver::{ChildId, IdError, Responder, Runtime};
-use futures_util::FutureExt;
 pub use keeper::is_shard;
 pub(crate) use keeper::{is_label_of, is_store_label};
+#[cfg(feature = "json")]
+pub(crate) use kinds::JsonRequest;
 pub(crate) use kinds::{AnyKind, Payload, SHORTEST_KEYS, Typed, read_state, run};
 pub(crate) use reader::Reader;
 pub(crate) use setup::{Setup, is_name};
@@ -102,7 +103,6 @@ impl DurableLayer {
         Terms {
             wall_ms: now.wall_ms,
             expiry_ms: settings.expiry_ms(now),
-            mark: settings.mark,
             has_rows: settings.has_rows,
             keeps_events: false,
             sizes: config.sizes,
@@ -150,12 +150,6 @@ impl DurableLayer {
     /// Changes the control record, and returns it. Other nodes follow with their next probe.
     pub(crate) async fn change_control(&self, change: impl Fn(&mut Control)) -> Result<Control, StoreError> {
         self.state.probing.lock().await.change_control(self, change).await
-    }
-
-    pub(crate) async fn keep_control_if_joined(&self) {
-        if self.layer.hub().joined().now_or_never().is_some() {
-            self.state.probing.lock().await.keep_control(self).await;
-        }
     }
 
     fn register(&self, shard: u8, waiter: Waiter) -> u64 {

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use driver::layer::Symptom;
 use driver::{NodeId, Runtime};
-use process_hub_core::wire::STORE_IDLE_SINCE;
 
 use super::keeper::label;
 use super::leaving::LEAVING;
@@ -57,22 +56,13 @@ fn busy_nodes(node: &DurableLayer) -> Vec<NodeId> {
 
 /// Keeps all nodes from beginning attempts, and waits until they have stored their results. Calls go on meanwhile.
 pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), DurableError> {
-    let hub = node.layer.hub();
     let number = node.layer.random_u64();
     let deadline = node.layer.now() + WAIT;
     node.change_control(|control| control.finishing = Some(number)).await?;
 
     loop {
         let busy = busy_nodes(node);
-        let protocols = hub.operator().protocols();
-        let is_older =
-            |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < STORE_IDLE_SINCE);
-        let Some(awaited) = busy.iter().find(|node| !is_older(node)) else {
-            for node in &busy {
-                crate::log::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");
-            }
-            return Ok(());
-        };
+        let Some(awaited) = busy.first() else { return Ok(()) };
 
         if node.layer.now() >= deadline {
             let problem = "no attempt begins while a move waits, but queued activities still time out";

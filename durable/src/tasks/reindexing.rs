@@ -14,7 +14,7 @@ use super::keeper::label;
 use crate::error::DurableError;
 use crate::handle::DurableHub;
 use crate::index::Search;
-use crate::machine::{Control, Mark, PROBE_EVERY};
+use crate::machine::{Control, PROBE_EVERY};
 use crate::record::encode_value;
 
 const LOG: &str = "process_hub_durable::driver::reindexing";
@@ -186,14 +186,12 @@ impl Reindexer {
     async fn is_unopposed(&self) -> bool {
         let name = self.name;
         let version = self.version;
-        if self.node.terms().mark < Mark::Six || self.proposed_version().await == Some(version) {
+        if self.proposed_version().await == Some(version) {
             return true;
         }
 
         let propose = |control: &mut Control| {
-            if control.mark() >= Mark::Six {
-                control.reindexes.insert(name.to_owned(), version);
-            }
+            control.reindexes.insert(name.to_owned(), version);
         };
         if self.node.change_control(propose).await.is_err() {
             return false;

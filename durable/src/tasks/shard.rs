@@ -93,7 +93,7 @@ impl<D: Durable> Child for Shard<D> {
     async fn stop(&mut self, _: StopCause, ctx: &mut Context<Self>) {
         let Some(range) = self.range.take() else { return };
         self.node.input(Input::Ended(self.kind, range.shards()));
-        finish(&self.node, self.kind, range.shards(), ctx.now()).await;
+        finish(&self.node, self.kind, range.shards(), Layer::of(ctx.hub()).now()).await;
     }
 }
 

@@ -18,7 +18,7 @@ use super::state::routes::SERVICE;
 use super::state::stand_ins::{FAILING, Surroundings};
 use super::{DurableLayer, State};
 use crate::machine::repeat::LONGEST_ATTEMPT;
-use crate::machine::{Controller, Maintenance, Mark, STAND_IN_LEASE};
+use crate::machine::{Controller, Maintenance, STAND_IN_LEASE};
 use crate::store::StateStore;
 use crate::wire::{Answer, Request};
 
@@ -56,9 +56,9 @@ pub(super) async fn keep_stand_ins(node: DurableLayer) {
 
 /// Returns the time of the next review.
 fn review(node: &DurableLayer) -> Time {
-    let State { config, host, condition, leaves, stand_ins, routes, .. } = &*node.state;
+    let State { config, condition, leaves, stand_ins, routes, .. } = &*node.state;
     let layer = &node.layer;
-    let around = Surroundings { layer, config, host, condition, leaves };
+    let around = Surroundings { layer, config, condition, leaves };
     stand_ins
         .review(around, routes, |input| node.input(input))
         .unwrap_or(layer.now() + REVIEW_EVERY)
@@ -115,7 +115,7 @@ pub(crate) fn wait_for_unseen(node: &DurableLayer, purpose: Maintenance) -> Dura
         Some(margin) => purpose != Maintenance::Backup || !margin.absent.is_empty(),
         None => matches!(hub.config().partition, Partition::Custom(_)),
     };
-    let is_fenced = node.state.config.profile.has_fence && node.terms().mark >= Mark::Six;
+    let is_fenced = node.state.config.profile.has_fence;
     let may_exist = may_exist || purpose == Maintenance::Moved && !is_fenced;
     if may_exist {
         STAND_IN_LEASE + 2 * REVIEW_EVERY + LONGEST_ATTEMPT

@@ -198,14 +198,18 @@ fn careless_changes_are_rejected_with_their_place() {
             "`Types::activity`",
         ),
         (activity::<Post>(), Release::new(), "hook: this release lacks this kind"),
-        (state::<Post, 0>(), state::<Defaulted, 0>(), "hook/state.number: the last release would erase"),
+        (
+            state::<Post, 0>(),
+            state::<Defaulted, 0>(),
+            "hook/state.number: the last release would refuse a turn",
+        ),
         (state::<Post, 0>(), state::<Defaulted, 110>(), "hook/state: the last release refuses version 1"),
         (state::<Post, 0>(), state::<Reshaped, 110>().one_way("hook"), "`migrate_state` has failed"),
         (state::<Tier, 0>(), state::<LowerTier, 0>(), "hook/state::Gold: this release lacks this variant"),
         (
             state::<NoTier, 0>(),
             state::<Tier, 0>(),
-            "hook/state::Gold: the last release would store this variant",
+            "hook/state::Gold: the last release would refuse a turn that stores this variant",
         ),
         (state::<Post, 1>(), state::<Post, 2>(), "hook/index/tries: its values change"),
         (state::<Post, 1>(), state::<Post, 3>(), "add `(\"status\", 1)` to `INDEX_NAMES`"),
@@ -280,7 +284,6 @@ fn changes_that_keep_the_shape_and_lose_values_are_rejected() {
         (message::<Holds<String>>(), message::<Holds<IpAddr>>(), "hook/message.value"),
         (state::<Holds<Vec<u8>>, 0>(), state::<Holds<BTreeSet<u8>>, 0>(), "hook/state.value"),
         (state::<Holds<Vec<u8>>, 10>(), state::<Holds<BTreeSet<u8>>, 110>(), "hook/state.value"),
-        (state::<Defaulted, 0>(), state::<Post, 0>(), "hook/state.number"),
     ] {
         let last = last.describe().unwrap();
         let this = this.retired("hook/reply");

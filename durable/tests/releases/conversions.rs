@@ -23,6 +23,7 @@ macro_rules! forms {
 forms! {
     struct Single { loan: Option<String> }
     struct Returned { loan: Option<String>, #[serde(default)] returned: u64 }
+    struct Billed { loan: Option<String>, #[serde(default)] paid: Lend }
     struct Returns { loan: Option<String>, #[serde(default)] returns: u64 }
     struct Unconverted { #[serde(default)] loans: Vec<String> }
     struct Converted { loans: Vec<String> }
@@ -40,6 +41,7 @@ forms! {
 
 impl Form for Single {}
 impl Form for Returned {}
+impl Form for Billed {}
 impl Form for Returns {}
 impl Form for Unconverted {}
 impl Form for Moved {}
@@ -67,7 +69,8 @@ impl Form for Both {
     }
 }
 
-/// A kind with the state `S`, and with `M` as its message and reply. The digits of `V` are its `VERSION` and its `READS`.
+/// A kind with the state `S`, and with `M` as its message and reply. The digits of `V` are 1 if it has retired
+/// fields, its `VERSION` and its `READS`.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 struct Book<S, M, const V: u32>(S, #[serde(skip)] std::marker::PhantomData<fn() -> M>);
@@ -81,7 +84,8 @@ impl<S: Default, M, const V: u32> Default for Book<S, M, V> {
 impl<S: Form, M: Default + Serialize + DeserializeOwned + Send + 'static, const V: u32> Durable for Book<S, M, V> {
     const KIND: &'static str = "book";
     const ROWS: bool = true;
-    const VERSION: u32 = V / 10;
+    const RETIRED_FIELDS: &'static [&'static str] = if V < 100 { &[] } else { &["loan", "returned"] };
+    const VERSION: u32 = V / 10 % 10;
     const READS: u32 = V % 10;
     type Message = M;
     type Query = ();
@@ -133,16 +137,42 @@ fn a_conversion_must_read_each_stored_field() {
         (state::<Shelves<Returned>, 0>(), state::<Shelves<Returns>, 11>(), "state.books[][]::Ok.returned"),
         (state::<Returned, 0>(), state::<Single, 11>(), "state.returned"),
         (state::<Single, 0>(), state::<Moved, 11>(), "state.loan"),
-        // The conversion is still the one for version 0.
-        (state::<Converted, 11>(), state::<Converted, 22>(), "state.loans"),
         (rows(queue::<Single>(0)), rows(queue::<Unconverted>(1)), "map/queue.loan"),
     ] {
-        let this = this.one_way("book");
+        // No waiver helps, because the nodes would refuse the turn.
         let place = format!("book/{field}");
-        assert_rejected(&last, &this, &format!("{place}: this release would lose this field"));
-        assert_accepted(&last, &this.retired(&place));
+        let this = this.one_way("book").retired(&place);
+        assert_rejected(
+            &last,
+            &this,
+            &format!("{place}: this release would lose this field, so its nodes would refuse"),
+        );
     }
+    assert_accepted(&state::<Single, 1>(), &state::<Unconverted, 122>().one_way("book"));
+    assert_accepted(&state::<Shelves<Returned>, 0>(), &state::<Shelves<Returns>, 111>().one_way("book"));
+
+    // The conversion is still the one for version 0.
+    let last = state::<Converted, 11>();
+    let this = state::<Converted, 22>().one_way("book");
+    assert_rejected(&last, &this, "book/state.loans: this release would lose this field");
+    assert_accepted(&last, &this.retired("book/state.loans"));
+
     assert_accepted(&state::<Waiting, 0>(), &state::<Waiting, 11>().one_way("book/state"));
+}
+
+#[test]
+fn a_removed_field_must_be_retired_by_the_kind() {
+    let last = state::<Returned, 0>();
+    let remedy = "list `returned` in the kind's `RETIRED_FIELDS`";
+    assert_rejected(&last, &state::<Single, 0>().retired("book/state.returned"), remedy);
+    assert_accepted(&last, &state::<Single, 100>());
+}
+
+#[test]
+fn a_new_field_needs_a_blank_default() {
+    let problem = "book/state.paid: the last release refuses to erase this field's default";
+    assert_rejected(&state::<Single, 0>(), &state::<Billed, 1>(), problem);
+    assert_accepted(&state::<Single, 0>(), &state::<Returned, 1>());
 }
 
 #[test]
@@ -203,5 +233,5 @@ fn a_waiver_excuses_only_its_own_sort_of_problem() {
     let widened = methods::<Shelve<u64>>().unused("book/message::Shelve");
     assert_rejected(&announced, &widened, "book/message::Shelve: this release writes u64");
     let extended = state::<Returned, 0>().one_way("book/state");
-    assert_rejected(&state::<Single, 0>(), &extended, "book/state.returned: the last release would erase");
+    assert_rejected(&state::<Single, 0>(), &extended, "book/state.returned: the last release would refuse a turn");
 }

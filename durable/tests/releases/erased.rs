@@ -1,12 +1,13 @@
-//! An old release rewrites the states and rows of a later one that has kept its `VERSION`.
+//! An old release erases no value in the states and rows of another one, unless that value is retired.
 
 use std::collections::{HashMap, HashSet};
 
-use driver::Runtime;
 use driver::layer::Layer;
-use process_hub_durable::Map;
+use driver::{Hub, Runtime};
 use process_hub_durable::prelude::*;
+use process_hub_durable::release::{Release, Types};
 use process_hub_durable::store::Memory;
+use process_hub_durable::{ErrorKind, Map};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -44,11 +45,15 @@ enum Payment {
 
 /// A message sets the state and a row. Without one, the kind reads both and writes them again.
 #[derive(Default, Serialize, Deserialize)]
-struct File<T>(T);
+struct File<T, const VERSION: u32 = 0>(T);
 
-impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> Durable for File<T> {
+impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static, const VERSION: u32> Durable
+    for File<T, VERSION>
+{
     const KIND: &'static str = "file";
     const ROWS: bool = true;
+    const VERSION: u32 = VERSION;
+    const RETIRED_FIELDS: &'static [&'static str] = &["points"];
     type Message = Option<(T, T)>;
     type Query = ();
     type Reply = ();
@@ -65,42 +70,85 @@ impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> Durable 
     fn query(&self, (): ()) {}
 }
 
+fn checks(hub: &Hub) -> Vec<String> {
+    let layer = Layer::of(hub);
+    let checks = layer.vitals().symptoms(layer.now()).into_iter().map(|it| it.check);
+    checks.filter(|it| it == "values_erased" || it == "fields_unknown").collect()
+}
+
+/// Stores a state and a row, and lets the kind `D` write both again. `lost` is the part that `D` does not know.
+async fn rewrite<D: Durable<Message = Option<(Customer, Customer)>, Query = (), Reply = ()>>(
+    state: Value,
+    row: Value,
+    lost: Option<(&str, &str)>,
+) {
+    let store = Memory::default();
+    let (node, _, writer) = start::<File<Value>>(store.clone()).await;
+    writer.call(Some((state, row))).await.unwrap();
+    node.shutdown().await;
+
+    let (_node, hub, reader) = start::<D>(store).await;
+    reader.query(()).await.unwrap();
+    let Some((name, part)) = lost else {
+        reader.call(None).await.unwrap();
+        return assert_eq!(checks(&hub), [""; 0]);
+    };
+
+    // The second refusal shows that the value is still stored.
+    let label = format!("retired:file.{name}");
+    for _ in 0..2 {
+        let error = reader.call_once("key", None).await.unwrap_err();
+        let text = error.to_string();
+        assert!(error.kind() == ErrorKind::Newer && !error.may_have_taken_effect(), "{text}");
+        assert!(text.contains(&format!("would erase the {part}")) && text.contains(&label), "{text}");
+    }
+    assert_eq!(checks(&hub), ["fields_unknown"]);
+
+    hub.operator().set_labels([label].into_iter().collect()).await.unwrap();
+    reader.call_once("key", None).await.unwrap();
+    assert!(checks(&hub).contains(&"values_erased".to_owned()));
+}
+
 #[tokio::test]
-async fn a_turn_that_erases_an_unknown_field_or_variant_is_reported() {
-    let kept = json!({"full_name": "Ann", "tiers": ["Standard", "Unknown"], "tags": ["a", "b", "c"], "label": "x", "cache": {"a": 1}, "unused": []});
+async fn a_turn_that_would_erase_a_value_is_refused_until_a_label_retires_it() {
+    let kept = json!({"full_name": "Ann", "tiers": ["Standard", "Unknown"], "tags": ["a", "b", "c"], "label": "x", "cache": {"a": 1}, "unused": [], "points": 3});
     let cases = [
         (kept.clone(), kept, None),
-        (json!({"coupon": "winter"}), json!({}), Some("field `coupon` of its state")),
-        (json!({"friends": {"bob": {"age": 7}}}), json!({}), Some("field `age` of its state")),
+        (json!({"coupon": "winter"}), json!({}), Some(("coupon", "field `coupon` of its state"))),
+        (json!({"friends": {"bob": {"age": 7}}}), json!({}), Some(("age", "field `age` of its state"))),
         (
             json!({"payments": [{"type": "Card", "last": 1, "code": 2}]}),
             json!({}),
-            Some("field `code` of its state"),
+            Some(("code", "field `code` of its state")),
         ),
-        (json!({"tiers": ["Unknown", "Premium"]}), json!({}), Some("variant `Premium` of its state")),
-        (json!({}), json!({"coupon": "winter"}), Some("field `coupon` of a row in `rows`")),
+        (
+            json!({"tiers": ["Unknown", "Premium"]}),
+            json!({}),
+            Some(("Premium", "variant `Premium` of its state")),
+        ),
+        (json!({}), json!({"coupon": "winter"}), Some(("coupon", "field `coupon` of a row in `rows`"))),
     ];
 
+    // A higher version hides no loss.
     let runs = cases.map(async |(state, row, lost)| {
-        let store = Memory::default();
-        let (node, _, new) = start::<File<Value>>(store.clone()).await;
-        new.call(Some((state, row))).await.unwrap();
-        node.shutdown().await;
-
-        let (_node, hub, old) = start::<File<Customer>>(store).await;
-        let layer = Layer::of(&hub);
-        let report = || {
-            layer
-                .vitals()
-                .symptoms(layer.now())
-                .into_iter()
-                .find(|it| it.check == "values_erased")
-        };
-        old.query(()).await.unwrap();
-        assert!(report().is_none());
-        old.call(None).await.unwrap();
-        let expected = lost.map(|part| format!("file `a` has lost the {part}, which this release does not know"));
-        assert_eq!(report().map(|symptom| symptom.message), expected);
+        rewrite::<File<Customer>>(state.clone(), row.clone(), lost).await;
+        rewrite::<File<Customer, 1>>(state, row, lost).await;
     });
     futures_util::future::join_all(runs).await;
+}
+
+#[tokio::test]
+async fn the_check_of_a_store_finds_the_values_that_a_turn_would_erase() {
+    let store = Memory::default();
+    let (node, _, writer) = start::<File<Value>>(store.clone()).await;
+    writer
+        .call(Some((json!({"coupon": 7}), json!({"age": 7, "points": 3}))))
+        .await
+        .unwrap();
+    node.shutdown().await;
+
+    let release = Release::new().kind(Types::<File<Customer>>::new().map(Map::<u32, Customer>::new("rows")));
+    let problems = release.check_store(&store, "shop").await.unwrap().result.unwrap_err();
+    let [row, state] = problems.list() else { panic!("{problems}") };
+    assert!(row.text.contains("would erase `age`") && state.text.contains("would erase `coupon`"), "{problems}");
 }

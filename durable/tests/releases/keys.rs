@@ -51,28 +51,28 @@ async fn a_repeat_stays_a_repeat_through_a_release_and_its_rollback() {
     assert_eq!(
         old.clone()
             .for_request("pay", &5)
-            .call_strict("posted", vec![Pay { cents: 5 }])
+            .call_once("posted", vec![Pay { cents: 5 }])
             .await,
         Ok(1)
     );
     // The first keys move to rows.
     for call in 2..=30 {
-        assert_eq!(old.call_strict(&format!("k{call}"), vec![Pay { cents: 5 }]).await, Ok(call));
+        assert_eq!(old.call_once(&format!("k{call}"), vec![Pay { cents: 5 }]).await, Ok(call));
     }
     node.shutdown().await;
 
     let (node, _, new) = start::<Till<PayWithNote>>(store.clone()).await;
-    assert_eq!((new.call_strict("k2", noted(5)).await, new.call_strict("k30", noted(5)).await), (Ok(2), Ok(30)));
-    assert_eq!(new.clone().for_request("pay", &5).call_strict("posted", noted(5)).await, Ok(1));
+    assert_eq!((new.call_once("k2", noted(5)).await, new.call_once("k30", noted(5)).await), (Ok(2), Ok(30)));
+    assert_eq!(new.clone().for_request("pay", &5).call_once("posted", noted(5)).await, Ok(1));
     for (route, body) in [("pay", 6), ("refund", 5)] {
         let other = new.clone().for_request(route, &body);
-        assert_error(other.call_strict("posted", noted(body)).await, ErrorKind::KeyReused, "has been handled");
+        assert_error(other.call_once("posted", noted(body)).await, ErrorKind::KeyReused, "has been handled");
     }
-    assert_eq!(new.call_strict("later", noted(5)).await, Ok(31));
-    let reused = new.call_strict("later", noted(6)).await.unwrap_err();
+    assert_eq!(new.call_once("later", noted(5)).await, Ok(31));
+    let reused = new.call_once("later", noted(6)).await.unwrap_err();
     assert_eq!((reused.kind(), reused.may_have_taken_effect()), (ErrorKind::KeyReused, true));
     node.shutdown().await;
 
     let (_node, _, old) = start::<Till<Pay>>(store).await;
-    assert_eq!((old.call_strict("later", vec![Pay { cents: 5 }]).await, old.query(()).await), (Ok(31), Ok(31)));
+    assert_eq!((old.call_once("later", vec![Pay { cents: 5 }]).await, old.query(()).await), (Ok(31), Ok(31)));
 }

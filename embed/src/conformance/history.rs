@@ -113,7 +113,7 @@ pub(super) fn narrow(premises: &mut Premises, config: &HubConfig, nodes: usize) 
     premises.moves_are_cold &= is_cold;
     premises.some_hand_over &= hands_over;
     premises.all_hand_over &= hands_over;
-    premises.moves_may_time_out |= config.migration.clone().with_handover() != usual.with_handover();
+    premises.moves_may_time_out |= config.migration.clone().with_handover() != usual;
 }
 
 impl Probes {

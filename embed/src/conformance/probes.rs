@@ -85,7 +85,6 @@ impl Probes {
         premises.moves_are_cold = is_cold;
         premises.some_hand_over = true;
         premises.all_hand_over = true;
-        premises.moves_are_whole = true;
         premises.accounts_for_casts = true;
         premises.reports_room = true;
 

@@ -8,7 +8,7 @@ use core::mem;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request, StateUse, Trace, TraceContext};
+use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request, SendOptions, StateUse, Trace, TraceContext};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::{Node, StopReason};
@@ -47,19 +47,15 @@ fn lists(node: &Node, hub: &HubId, id: &ChildId) -> bool {
 
 /// Gives a message this trace, and leaves any other request as it is.
 fn with_trace(request: Request, trace: Trace) -> Request {
-    match request {
-        Request::Call { hub, to, payload, timeout } | Request::TracedCall { hub, to, payload, timeout, .. } => {
-            Request::TracedCall { hub, to, payload, timeout, trace }
-        }
-        Request::Cast { hub, to, payload } | Request::TracedCast { hub, to, payload, .. } => {
-            Request::TracedCast { hub, to, payload, trace }
-        }
-        Request::Send { hub, to, payload, mut options } => {
-            options.trace = Some(trace);
-            Request::Send { hub, to, payload, options }
-        }
-        other => other,
-    }
+    let (hub, to, payload, mut options) = match request {
+        Request::Call { hub, to, payload, timeout } => (hub, to, payload, SendOptions::call(timeout)),
+        Request::Cast { hub, to, payload } => (hub, to, payload, SendOptions::cast_or_drop()),
+        Request::Send { hub, to, payload, options } => (hub, to, payload, options),
+        other => return other,
+    };
+
+    options.trace = Some(trace);
+    Request::Send { hub, to, payload, options }
 }
 
 impl Recorder {
@@ -77,8 +73,8 @@ impl Recorder {
 
     fn request(&mut self, id: RequestId, request: Request, node: &Node, facts: &mut Facts) -> Request {
         let (hub, to, is_awaited) = match &request {
-            Request::Call { hub, to, .. } | Request::TracedCall { hub, to, .. } => (hub, to, true),
-            Request::Cast { hub, to, .. } | Request::TracedCast { hub, to, .. } => (hub, to, false),
+            Request::Call { hub, to, .. } => (hub, to, true),
+            Request::Cast { hub, to, .. } => (hub, to, false),
             Request::Send { hub, to, options, .. } => (hub, to, options.is_call || options.waits_for_room),
             other => {
                 if let Request::GetOrStart { spec, .. } = other {
@@ -102,7 +98,7 @@ impl Recorder {
     fn child_event(&mut self, key: &Key, event: &mut ChildEvent, facts: &mut Facts) {
         let Some(Running { id, pid, offered }) = self.running.get_mut(key) else { return };
         let fact = match event {
-            ChildEvent::State { state, .. } | ChildEvent::TracedState { state, .. } => match state {
+            ChildEvent::State { state, .. } => match state {
                 Ok(_) if self.loses_snapshot => {
                     self.loses_snapshot = false;
                     *state = Err("the test loses this state".into());

@@ -47,7 +47,7 @@ impl Tap {
         let Input::Child { hub, sequence, event } = &input else { return input };
         match event {
             ChildEvent::Belongings { belongings, .. } => self.leaving = (**belongings).clone(),
-            ChildEvent::State { state, .. } | ChildEvent::TracedState { state, .. } => {
+            ChildEvent::State { state, .. } => {
                 let belongings = mem::take(&mut self.leaving);
                 if let (Ok(state), Some((instance, _))) = (state, instances.mailbox(&(hub.clone(), *sequence))) {
                     self.facts

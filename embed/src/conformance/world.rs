@@ -113,7 +113,7 @@ impl<'a> World<'a> {
         let mut config = HubConfig::new(valid(HubId::new("test")));
         config.partition =
             Partition::MajorityQuorum { initial_cluster_size: valid(nodes.try_into()), track_max_size: true };
-        config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() }.with_handover();
+        config.migration = if is_cold { Migration::cold_swap() } else { Migration::hot_swap() };
 
         // Checks can only be turned off, so a loop begins with all that its settings may allow.
         let mut probes = Probes::new(is_cold || subject == Subject::Loop);
@@ -473,11 +473,10 @@ impl<'a> World<'a> {
         let request = match is_cast {
             true if self.probes.sees_mail && self.last_number.is_multiple_of(2) => {
                 let mut options = SendOptions::cast();
-                options.waits_for_room = true;
                 options.timeout = TIMEOUT;
                 Request::Send { hub, to, payload, options }
             }
-            true => Request::Cast { hub, to, payload },
+            true => Request::Send { hub, to, payload, options: SendOptions::cast_or_drop() },
             false => Request::Call { hub, to, payload, timeout: TIMEOUT },
         };
         self.ask(node, request, OpenRequest::Message(child, self.last_number));

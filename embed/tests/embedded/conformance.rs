@@ -74,6 +74,7 @@ caught! {
     dropped_mailbox_is_caught: MailboxDropped => Rule::Check(Check::Served),
     missing_snapshot_is_caught: NoState => Rule::Overdue(Awaited::TakeState),
     unanswered_state_is_caught: NoStateTaken => Rule::Overdue(Awaited::GiveState),
+    unconfirmed_serving_is_caught: NoServingBegun => Rule::Overdue(Awaited::BeginServing),
     unanswered_notice_is_caught: NoMayMove => Rule::Overdue(Awaited::BeforeMove),
     busy_loop_is_caught: Spins => Rule::BusyLoop,
 }

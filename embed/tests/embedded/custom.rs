@@ -27,6 +27,7 @@ pub(crate) enum Defect {
     MailboxDropped,
     NoState,
     NoStateTaken,
+    NoServingBegun,
     NoMayMove,
     Spins,
 }
@@ -112,7 +113,8 @@ impl Custom {
         let sequence = match (&event, self.defect) {
             (ChildEvent::Exited { .. }, Defect::NoExited)
             | (ChildEvent::State { .. }, Defect::NoState)
-            | (ChildEvent::StateTaken { .. }, Defect::NoStateTaken) => return,
+            | (ChildEvent::StateTaken { .. }, Defect::NoStateTaken)
+            | (ChildEvent::ServingBegun { .. }, Defect::NoServingBegun) => return,
             (ChildEvent::Started, Defect::UnknownSequence) => sequence + 100,
             _ => sequence,
         };
@@ -136,6 +138,7 @@ impl Custom {
                 let failed = |error| ChildEvent::StartFailed { reason: text(error) };
                 self.report(sequence, started.map_or_else(failed, |()| ChildEvent::Started));
             }
+            Effect::BeginServing { sequence, .. } => self.report(sequence, ChildEvent::ServingBegun { result: Ok(()) }),
             Effect::Serve { sequence, token, .. } if self.defect != Defect::ServeIgnored => {
                 let running = self.instances.get_mut(&sequence)?;
                 running.instance.token = token;
@@ -143,7 +146,10 @@ impl Custom {
                 probes.serve(&mut running.probe, &running.instance);
             }
             Effect::Deliver { sequence, call, payload, .. } => {
-                self.instances.get_mut(&sequence)?.mailbox.push(Queued { call, payload });
+                self.instances
+                    .get_mut(&sequence)?
+                    .mailbox
+                    .push(Queued::new(call, payload, None));
             }
             Effect::TakeState { sequence, attempt, .. } => {
                 let running = self.instances.get_mut(&sequence)?;
@@ -176,7 +182,7 @@ impl Custom {
         let mut replies = Vec::new();
         for (sequence, Running { probe, serves, mailbox, .. }) in &mut self.instances {
             if *serves && !probes.is_busy(probe) {
-                for Queued { call, payload } in mailbox.drain(..) {
+                for Queued { call, payload, .. } in mailbox.drain(..) {
                     let reply = Ok(probes.handle(probe, &payload).unwrap().into());
                     replies.extend(call.map(|call| (*sequence, ChildEvent::Replied { call, reply })));
                 }

@@ -167,6 +167,32 @@ fn flooded_child_starves_neither_the_frame_nor_another_child() {
 }
 
 #[test]
+fn casts_wait_for_room_in_a_small_mailbox() {
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    let sequence = game.0.serving().find(|(it, _)| it.spec.id == id("a")).unwrap().0.pid.sequence;
+    game.1.mailbox_capacity = Some(4);
+    game.0.end(sequence, ExitReason::Normal);
+    game.pump();
+
+    game.1.is_busy = true;
+    for _ in 0..20 {
+        game.0
+            .request(Request::Cast { hub: "n".parse().unwrap(), to: Target::Child(id("a")), payload: "x".into() });
+    }
+    let mut replies = game.pump();
+    assert_eq!(replies.len(), 2, "only the casts in the mailbox are answered");
+
+    game.1.is_busy = false;
+    for _ in 0..40 {
+        replies.extend(game.pump());
+    }
+    assert_eq!(Vec::from_iter(replies.into_iter().map(|(_, reply)| reply)), vec![Reply::Cast(Ok(())); 20]);
+
+    let call = game.0.call(id("a"), "x", MINUTE);
+    assert_eq!(game.pump(), [(call, counted(21))]);
+}
+
+#[test]
 fn inherited_mailbox_enters_a_smaller_one_without_loss() {
     let mut game = Game::new(setup("n", 1), Memory::default());
     game.1.is_busy = true;

@@ -15,11 +15,7 @@ const CREDIT_CHECK: Duration = Duration::from_millis(20);
 const BIDS_IN_A_ROW: usize = 5;
 
 pub fn config() -> Result<HubConfig, BoxError> {
-    Ok(HubConfig {
-        // `NodeBuilder::run` turns handover on too, but the tests start their nodes without `run`.
-        migration: Migration::hot_swap().with_handover(),
-        ..HubConfig::new("auction".parse()?)
-    })
+    Ok(HubConfig { migration: Migration::hot_swap(), ..HubConfig::new("auction".parse()?) })
 }
 
 pub async fn open(node: &NodeHandle) -> Result<Hub, BoxError> {
@@ -126,7 +122,7 @@ impl Agent {
     async fn raise(&mut self, ctx: &mut Context<Self>) -> Result<(), ChildError> {
         ctx.set_timer("raise", self.pause, AgentMessage::Raise);
 
-        let lot = ChildRef::with_backpressure(self.lot.open(ctx.hub())?);
+        let lot = self.lot.open(ctx.hub())?;
         for _ in 0..BIDS_IN_A_ROW {
             let bid = Bid { agent: ctx.id().clone(), amount: self.diary.offered + 1 };
             lot.cast(LotMessage::Bid(bid)).await?;

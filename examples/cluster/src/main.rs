@@ -61,7 +61,7 @@ async fn start_node(name: &str, join: Option<String>) -> Outcome<(NodeHandle, Hu
     let node = Node::builder(name).join(join).start().await?;
 
     let mut config = HubConfig::new(HubId::new("counters")?);
-    config.migration = Migration::hot_swap().with_handover();
+    config.migration = Migration::hot_swap();
     let hub = node.hub(config).child::<Counter>().start().await?;
     Ok((node, hub))
 }

@@ -24,9 +24,8 @@ pub struct Service {
 
 /// Opens the service on a node, for the devices `dev0`, `dev1`… at the address `site`.
 pub async fn open(node: &NodeHandle, site: &str, devices: usize) -> Result<Service, BoxError> {
-    // `NodeBuilder::run` turns handover on too, but a simulation starts its nodes without `run`.
     let mut moving = config("pollers")?;
-    moving.migration = Migration::hot_swap().with_handover();
+    moving.migration = Migration::hot_swap();
 
     let specs: Result<Vec<_>, _> = (0..devices).map(|n| ChildSpec::of::<Poller>(format!("dev{n}"), ())).collect();
     let pollers = node

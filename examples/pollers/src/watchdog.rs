@@ -20,7 +20,7 @@ pub struct Watchdog {
 #[process_hub::child(kind = "watchdog")]
 impl Watchdog {
     fn start(site: String, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        ctx.interval(CHECK_INTERVAL, || WatchdogMessage::Check);
+        ctx.set_interval("check", CHECK_INTERVAL, WatchdogMessage::Check);
         Ok(Self { site, pollers: ctx.resource()? })
     }
 

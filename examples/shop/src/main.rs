@@ -47,6 +47,9 @@ struct Options {
     /// The addresses of other nodes
     #[arg(long, value_delimiter = ',')]
     join: Vec<String>,
+    /// A file with the cluster's secret [default: this user's, in ~/.process-hub]
+    #[arg(long)]
+    cookie_file: Option<std::path::PathBuf>,
     /// The highest protocol version to speak: that of the previous release, for as long as you may go back to it
     #[arg(long)]
     max_protocol: Option<u16>,
@@ -58,6 +61,8 @@ async fn main() -> Result<()> {
     tracing_subscriber::fmt()
         .with_env_filter(log)
         .with_writer(std::io::stderr)
+        // By default, this subscriber panics when it cannot write.
+        .log_internal_errors(false)
         .init();
 
     let options = Options::parse();
@@ -70,6 +75,9 @@ async fn main() -> Result<()> {
     config.first_start = options.join.is_empty();
 
     let mut node = Node::builder(options.name).listen(options.listen).join(options.join);
+    if let Some(file) = options.cookie_file {
+        node = node.cookie(std::fs::read_to_string(file).context("name a readable --cookie-file")?.trim());
+    }
     if let Some(version) = options.max_protocol {
         node = node.max_protocol(version);
     }

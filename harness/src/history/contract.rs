@@ -47,8 +47,6 @@ pub(super) struct Contract {
     is_quorum_void: bool,
     /// Whether a caller or a child has given a message a cause to fail.
     pub(super) may_fail_messages: bool,
-    /// Whether a node has kept to a protocol under which mailboxes do not travel whole.
-    pub(super) has_old_protocol: bool,
 }
 
 impl Contract {
@@ -217,9 +215,8 @@ impl Contract {
         premises.all_hand_over = hands_over;
 
         // Other timeouts than the defaults may be too short for a move.
-        premises.moves_may_time_out = config.migration.clone().with_handover() != usual.with_handover();
+        premises.moves_may_time_out = config.migration.clone().with_handover() != usual;
         premises.may_fail_messages = self.may_fail_messages;
-        premises.moves_are_whole = !self.has_old_protocol;
         Some(premises)
     }
 }
@@ -236,7 +233,6 @@ mod tests {
         let mut contract = Contract::new(3);
         let mut config = HubConfig::new(HubId::new("hub").unwrap());
         config.set("partition", partition).unwrap();
-        config.migration = Migration::cold_swap().with_handover();
 
         for machine in 0..3 {
             contract.hub_opened(machine, &config);

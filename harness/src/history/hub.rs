@@ -194,7 +194,7 @@ impl HubHistory {
                     .extend(operation.map(|operation| (operation, Some(reply.clone()))));
                 return self.transcribe(world, key, "replies", reply);
             }
-            ChildEvent::State { state: Ok(bytes), .. } | ChildEvent::TracedState { state: Ok(bytes), .. } => {
+            ChildEvent::State { state: Ok(bytes), .. } => {
                 if !it.serves {
                     self.state_losses.snapshot_created(machine, id);
                 }
@@ -208,9 +208,8 @@ impl HubHistory {
                 self.child(id).snapshots.push(snapshot);
             }
             // An injected abort is a planned act, so all checks stay on.
-            ChildEvent::State { state: Err(error), .. } | ChildEvent::TracedState { state: Err(error), .. }
-                if error == LOST_SNAPSHOT => {}
-            ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.record_disturbance(),
+            ChildEvent::State { state: Err(error), .. } if error == LOST_SNAPSHOT => {}
+            ChildEvent::State { .. } => self.contract.record_disturbance(),
             ChildEvent::StateTaken { result } => self.on_snapshot_result(world, key, result.is_ok()),
             ChildEvent::ServingBegun { result: Ok(()) } => {}
             ChildEvent::ServingBegun { result: Err(_) } => self.contract.record_disturbance(),

@@ -37,7 +37,7 @@ impl HubHistory {
 
     /// A locked or leaving node keeps its snapshot, because it may have no time for another.
     pub(crate) fn lose_doomed_snapshot(&mut self, key: InstanceKey, event: &mut ChildEvent) {
-        if let ChildEvent::State { state, .. } | ChildEvent::TracedState { state, .. } = event
+        if let ChildEvent::State { state, .. } = event
             && let Some(it) = self
                 .instances
                 .get(&key)

@@ -94,8 +94,7 @@ impl HubHistory {
 
     pub(super) fn record_request(&mut self, world: &World, machine: usize, id: RequestId, request: &Request) {
         let open = match request {
-            Request::OpenHub(config, options) if config.id == self.id => {
-                self.contract.has_old_protocol |= options.max_protocol < 8;
+            Request::OpenHub(config, _) if config.id == self.id => {
                 return self.contract.hub_opened(machine, config);
             }
             Request::Start { hub, children, .. } if *hub == self.id => {

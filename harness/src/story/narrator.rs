@@ -122,7 +122,7 @@ impl Narrator {
             ChildEvent::StartFailed { reason } => (LineKind::Failure, format!("fails to start: {reason}")),
             ChildEvent::Exited { reason: ExitReason::Error(error) } => (LineKind::Failure, format!("fails: {error}")),
             ChildEvent::Exited { .. } => (LineKind::Routine, "stops".to_owned()),
-            ChildEvent::State { state, .. } | ChildEvent::TracedState { state, .. } => {
+            ChildEvent::State { state, .. } => {
                 let act = match state {
                     Ok(state) if state.is_empty() => {
                         "has no state to hand over, so its successor starts afresh".to_owned()
@@ -202,7 +202,7 @@ impl Narrator {
             Effect::Stop { hub, sequence, why: StopReason::Moved | StopReason::Leaving, .. } => {
                 let Some((it, core)) = self.instances.get(&key(hub, sequence)).zip(node.hub(hub)) else { return };
                 if !hands_over(core.config(), &it.spec) {
-                    let act = "moves without its state, because the hub's migration lacks `with_handover()`";
+                    let act = "moves without its state, because the hub has no handover";
                     tell(process, &it.spec, LineKind::Milestone, act);
                 }
             }

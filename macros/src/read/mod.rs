@@ -32,11 +32,12 @@ impl MacroKind {
         let names = match self {
             Self::Child => {
                 "ENCODING RESTART REPLY_GRACE migrate_args needs role_changed defer_move prepare_handover \
-                 accept_handover merge stop begin_serving watch_ended"
+                 accept_handover merge stop begin_serving watch_ended RETIRED_FIELDS"
             }
             Self::Durable => {
                 "VERSION READS IDLE KEEP_KEYS TURN_TIMEOUT ROWS INDEX_VERSION INDEX_NAMES AUTO_REINDEX KEEP_EVENTS \
-                 MESSAGE_ATTEMPTS HANDLES_REJECTIONS ASK_TIMEOUT rolls_back index alarm undelivered migrate_state needs"
+                 MESSAGE_ATTEMPTS HANDLES_REJECTIONS ASK_TIMEOUT rolls_back index alarm undelivered migrate_state needs \
+                 RETIRED_FIELDS"
             }
         };
 
@@ -46,7 +47,9 @@ impl MacroKind {
     /// The kind's reference, and the names of its own methods, which would hide a typed method.
     pub(crate) fn reference(self) -> (&'static str, impl Iterator<Item = &'static str>) {
         let (reference, names) = match self {
-            Self::Child => ("ChildRef", "id pid with_timeout with_pid call cast ask tell subscribe stream clone"),
+            Self::Child => {
+                ("ChildRef", "id pid with_timeout with_pid call cast cast_or_drop ask tell subscribe stream clone")
+            }
             Self::Durable => (
                 "DurableRef",
                 "id with_timeout for_request on_behalf_of existing call call_once call_strict query query_cached \

@@ -30,6 +30,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     };
 
     let handover = super::handover::callbacks(kind);
+    let event = super::show_event(kind);
     let mailbox = kind.options.mailbox.iter();
     let idle = kind.options.idle.iter();
     let start_signature = signatures::of_start(kind, start);
@@ -71,6 +72,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             }
 
             #handover
+            #event
             #(#overrides)*
         }
     }

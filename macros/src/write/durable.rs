@@ -48,6 +48,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let message_signatures = signatures::of_requests(kind, "__MESSAGES", &enums.messages);
     let query_signatures = signatures::of_requests(kind, "__QUERIES", &enums.queries);
     let answers = signatures::of_answers(kind, &enums.messages);
+    let event = super::show_event(kind);
     let bound = checks::state_bound(kind);
     quote! {
         impl ::process_hub::durable::Durable for #ty #bound {
@@ -61,6 +62,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             #answers
             #alarm_names
             #rows
+            #event
             #(#allow #callbacks)*
             #(#overrides)*
         }

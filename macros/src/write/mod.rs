@@ -49,6 +49,20 @@ pub(crate) fn all(kind: &Kind) -> TokenStream {
     }
 }
 
+/// The method of the kind's trait that shows its event to the check of a release.
+fn show_event(kind: &Kind) -> TokenStream {
+    let methods = kind.events.iter().map(|event| {
+        let conditions = cfg_attributes_of(event);
+        quote! {
+            #(#conditions)*
+            fn __show_event(__to: &mut impl ::process_hub::__private::MovedType) {
+                ::process_hub::__private::MovedType::is_event_of::<Self>(__to);
+            }
+        }
+    });
+    quote!(#(#methods)*)
+}
+
 /// Silences the lints that the user could not satisfy in generated code.
 fn allow_lints(kind: &Kind) -> TokenStream {
     // Only where needed, because a crate may forbid this lint.

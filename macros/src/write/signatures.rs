@@ -56,10 +56,11 @@ fn constant(kind: &Kind, name: &str, signatures: &[TokenStream]) -> TokenStream 
 fn signature(names: &[&String], style: &str, arguments: &[Argument]) -> TokenStream {
     let style = format_ident!("{style}");
     let parameters = arguments.iter().map(|argument| {
-        let new_name = SerdeOptions::of(&argument.attributes).new_name();
-        let name = new_name.unwrap_or_else(|| argument.name.unraw().to_string());
+        let options = SerdeOptions::of(&argument.attributes);
+        let name = options.new_name().unwrap_or_else(|| argument.name.unraw().to_string());
         let ty = &argument.checked_alias;
-        quote!(::process_hub::__private::Parameter::of::<#ty>(#name))
+        let default = options.has("default").then(|| quote!(.with_default()));
+        quote!(::process_hub::__private::Parameter::of::<#ty>(#name) #default)
     });
 
     quote! {

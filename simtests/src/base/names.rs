@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::id::{ChildId, HubId, Kind, NodeId};
 
 use super::HostId;
@@ -27,6 +28,11 @@ pub(crate) fn address(host: HostId) -> String {
 /// A second address that reaches the node at `address`. The node still advertises `address` as its own.
 pub(crate) fn alias(address: &str) -> String {
     format!("alias-of-{address}")
+}
+
+/// The configuration that runs and scenarios begin with. Each of them turns handover on if it wants that.
+pub(crate) fn hub_without_handover() -> HubConfig {
+    HubConfig { migration: Migration::cold_swap().without_handover(), ..HubConfig::new(hub_id()) }
 }
 
 /// The name of the hub under test.

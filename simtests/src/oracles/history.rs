@@ -198,8 +198,7 @@ impl History {
                 let Some((&start, _)) = truth.ledger.starts.range(attempt_versions(&spec)).next_back() else { return };
                 self.record(host, &spec.id, Event::Started { node, start, outcome: Outcome::Succeeded });
             }
-            // The premise that a change survives: no node is rolled back to a release that cannot keep the change.
-            (Some(OpenRequest::Change(child)), Reply::MetadataChanged(reply)) if !truth.older_release => {
+            (Some(OpenRequest::Change(child)), Reply::MetadataChanged(reply)) => {
                 let outcome = if reply.is_ok() { Outcome::Succeeded } else { Outcome::Unknown };
                 self.record(host, &child, Event::Changed { node, request: id.0, outcome });
             }
@@ -253,7 +252,7 @@ impl History {
                         !standby
                     }
                     Effect::BeginServing { .. } => this.up_at.is_none(),
-                    Effect::Serve { .. } => this.up_at.is_none() && !this.was_asked_to_begin,
+                    Effect::Serve { .. } => false,
                     _ => true,
                 };
 

@@ -1,7 +1,6 @@
 //! The oracles. Each checks one invariant, using the simulator's events and the ground truth (the cluster's real
 //! state). The invariants have names such as LOCKED or PLACED, which `simtests/README.md` lists.
 
-pub(crate) mod aliases;
 pub(crate) mod bounds;
 pub(crate) mod census;
 mod database;

@@ -72,7 +72,7 @@ impl DeterministicOwners {
     fn judge_shards(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some((host, census)) = truth.census.first_key_value() else { return };
         let is_by_hash = !(truth.bounds.guided || truth.bounds.by_spec || self.has_pins || census.steering.paused);
-        if !is_by_hash || truth.older_release || census.wanted_copies != 1 {
+        if !is_by_hash || census.wanted_copies != 1 {
             return;
         }
 

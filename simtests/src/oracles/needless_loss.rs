@@ -95,7 +95,7 @@ impl Oracle for KeepsState {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        if !truth.bounds.all_hand_over || truth.older_release {
+        if !truth.bounds.all_hand_over {
             self.outage = Outage::default();
             return;
         }

@@ -58,13 +58,6 @@ impl Oracle for TokenOrder {
             {
                 (host, id, token, "asked to begin serving")
             }
-            Seen::Effect { host, effect: Effect::Serve { id, sequence, token, .. } }
-                if truth
-                    .instance(host, *sequence)
-                    .is_some_and(|it| it.up_at.is_none() && !it.was_asked_to_begin) =>
-            {
-                (host, id, token, "told to serve")
-            }
             // Skip a start whose spec went through the `child_data_alter` hook handlers: its token was issued before
             // they ran.
             Seen::Effect { host, effect: Effect::Start { spec, pid, token, .. } }

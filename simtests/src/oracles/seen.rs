@@ -45,9 +45,9 @@ pub(crate) enum Seen<'a> {
     BackupRestored { host: HostId },
     /// A write of the host's state file is complete. The file now has this quorum state and these holders of leases.
     StatePersisted { host: HostId, promises: Option<(Known, &'a [Member])> },
-    /// A hub's effective settings and highest protocol version, and by how many millionths its clock is fast. Precedes
+    /// A hub's effective settings, and by how many millionths its clock is fast. Precedes
     /// each `View`.
-    Configured { host: HostId, config: &'a HubConfig, protocol: u16, ppm: i64 },
+    Configured { host: HostId, config: &'a HubConfig, ppm: i64 },
     /// A node's lease now lasts until this true time.
     Leased { host: HostId, until: u64 },
     /// A quorum has confirmed a node's view under this lineage and ballot.

@@ -38,8 +38,6 @@ pub(crate) struct Instance {
     pub(crate) standby: bool,
     /// When its node ordered the start.
     pub(crate) ordered_at: u64,
-    /// Whether its node has asked it to begin serving. Its first token is final from then on.
-    pub(crate) was_asked_to_begin: bool,
     /// Whether its node has let it serve as a successor. The instance may have ended just before.
     pub(crate) was_let_serve: bool,
     /// When it first served.
@@ -134,8 +132,6 @@ pub(crate) struct Truth {
     /// Until when faults other than cuts, stalls and crashes may have an effect, such as slow links or failing
     /// children.
     pub(crate) troubled_until: u64,
-    /// Whether some nodes may run an older release, which gives fewer guarantees.
-    pub(crate) older_release: bool,
     /// The copy that the current step's input reports as started. No message can have reached that copy yet.
     pub(crate) just_started: Option<(HostId, u64)>,
     /// Whether all hubs were idle at the last `Seen::Probe`. Kept up to date only under a quorum.
@@ -371,7 +367,6 @@ impl Truth {
                     restart: spec.restart,
                     ordered_at: self.now,
                     standby: *standby,
-                    was_asked_to_begin: false,
                     was_let_serve: false,
                     up_at: None,
                     known_up: false,
@@ -403,7 +398,6 @@ impl Truth {
             Effect::BeginServing { sequence, token, .. } => {
                 if let Some(instance) = self.instance_mut(host, *sequence) {
                     instance.token = token.clone();
-                    instance.was_asked_to_begin = true;
                 }
             }
             Effect::Serve { sequence, token, .. } => {

@@ -9,14 +9,13 @@ use super::space::Feature::*;
 use super::space::{Group, Point, STRATEGIES};
 use super::strategies::{self, Names, RunFacts, Wanted};
 use super::{Options, Plan, presets};
-use crate::base::names::hub_id;
+use crate::base::names::hub_without_handover;
 use crate::base::random::{Random, Stream};
 use crate::base::{SECOND, micros, percent};
 use crate::oracles::bounds::{Bounds, bounds};
 use crate::world::World;
 use crate::world::child::ChildFaults;
 use crate::world::contract::{Contract, Faults};
-use crate::world::release::Drivers;
 
 /// Under these strategies even planned acts may lock a hub or lose a call.
 const LOSSY_STRATEGIES: [&str; 4] = ["dynamic-quorum", "own-rule", "autonomous", "own-migration"];
@@ -76,7 +75,6 @@ impl Plan {
             two_releases: point.has(TwoReleases),
             mailbox: point.size(Mailbox),
             mail: super::mail::draw_setup(&point, &mut random),
-            drivers: draw_drivers(&point),
             neighbour: point.has(SecondHub),
             window: point.size(SmallWindow),
             // As with the real limits, one slice of a listing must fit into the window.
@@ -182,8 +180,7 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
     // A drill needs one release and one hub, and restarts any node.
     let hinders_drills = [SecondHub, TwoReleases, SeedNodes, Reconfigure, Relays, Permanent];
     point.require(!hinders_drills.into_iter().any(|it| point.has(it)), &[Drilled, CallbackOutage]);
-    point.require(!point.has(MixedDrivers), &[PlainDrivers]);
-    point.require(bounds.hands_over && !point.has(PlainDrivers), &[ServingFails]);
+    point.require(bounds.hands_over, &[ServingFails]);
 
     let spare = if point.faults() <= Faults::Crashes {
         nodes.saturating_sub(3)
@@ -198,16 +195,6 @@ fn fit(point: &mut Point, hub: &HubConfig, bounds: &Bounds, nodes: usize) {
         if (point.has(cause) || is_idle && fault == Crash) && !point.has(Calm) {
             point.set(fault, point.get(fault).max(6));
         }
-    }
-}
-
-fn draw_drivers(point: &Point) -> Drivers {
-    if point.has(MixedDrivers) {
-        Drivers::Mixed
-    } else if point.has(PlainDrivers) {
-        Drivers::Plain
-    } else {
-        Drivers::Confirming
     }
 }
 
@@ -245,7 +232,7 @@ fn wanted_strategies(options: &Options, preset: &str, point: &mut Point) -> Want
 }
 
 fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) -> (HubConfig, Names) {
-    let usual = HubConfig::new(hub_id());
+    let usual = hub_without_handover();
     let is_healthy = point.faults() <= Faults::Crashes;
     let mut hub = usual.clone();
     let wanted = wanted_strategies(options, preset, point);
@@ -271,9 +258,9 @@ fn draw_hub(options: &Options, preset: &str, point: &mut Point, nodes: usize) ->
             other => other.clone(),
         };
         hub.migration = if hub.migration.hands_over() {
-            migration.with_handover()
-        } else {
             migration
+        } else {
+            migration.without_handover()
         };
 
         match &mut hub.partition {

@@ -87,11 +87,7 @@ impl Drill {
 
 /// Draws the drill that a run ends with, if any.
 pub(super) fn draw(point: &Point, hub: &HubConfig, bounds: &Bounds, random: &mut Random) -> Option<Drill> {
-    // Only a driver that confirms serving keeps a state through a failed callback.
-    let all_confirm = !point.has(Feature::PlainDrivers) && !point.has(Feature::MixedDrivers);
-    let fits = |drill: Drill| {
-        drill.fits(hub, bounds, point.has(Feature::Disks)) && (all_confirm || drill != Drill::CallbackOutage)
-    };
+    let fits = |drill: Drill| drill.fits(hub, bounds, point.has(Feature::Disks));
     let fitting = DRILLS.into_iter().filter(|(drill, ..)| fits(*drill));
     // KEPT judges only an outage of such a cluster.
     let kept = (bounds.quorum > 0 && bounds.all_hand_over).then_some((Drill::Outage, 50));

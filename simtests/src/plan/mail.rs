@@ -20,7 +20,7 @@ const MAX_BURST_TIME: u64 = 400 * MILLISECOND;
 pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
     let reports_room = point.has(Feature::ReportsRoom);
     let has_belongings = point.has(Feature::Belongings);
-    // Without reports of room, or beside an older node, one step passes on a whole burst.
+    // Without reports of room, one step passes on a whole burst.
     let may_be_large = point.faults() <= Faults::Crashes && reports_room;
     let most = if may_be_large && random.chance(percent(25)) {
         limits::WAITING_MESSAGES + 100

@@ -1,12 +1,10 @@
 //! The choices that a caller fixes instead of leaving them to the seed.
 
-use process_hub_core::config::HubConfig;
-
 use super::branch::Branch;
 use super::drill::Drill;
 use super::presets::{Focus, Profile};
 use super::strategies::{self, RunFacts, Wanted};
-use crate::base::names::hub_id;
+use crate::base::names::hub_without_handover;
 
 /// The options of a simulated run. Options that are not set are drawn from the seed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,7 +45,7 @@ impl Options {
         })?;
         self.wanted[kind] = Some(name);
 
-        let hub = HubConfig::new(hub_id());
+        let hub = hub_without_handover();
         strategies::draw(&mut hub.clone(), 0, &self.wanted, RunFacts::of(&hub, 3))?;
         Ok(self)
     }

@@ -45,7 +45,6 @@ pub(super) fn words(options: &Options) -> String {
             .drill
             .map(|_| "-SecondHub -TwoReleases -SeedNodes -Reconfigure -Relays -Permanent -TwoNodes"),
         matches!(options.drill, Some(Drill::KillAndRestart | Drill::DrainAndReboot)).then_some("Disks"),
-        (options.drill == Some(Drill::CallbackOutage)).then_some("-PlainDrivers -MixedDrivers"),
         // A strategy that the caller has chosen stays in effect.
         options.fixed_strategies().next().map(|_| "-Settings -Reconfigure"),
     ];

@@ -65,7 +65,7 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
             hub.redundancy = Redundancy::Replication { factor, model, signal };
         }
         "own-redundancy" => hub.redundancy = Redundancy::Custom(Arc::new(CopyPerTwoMembers { model, signal })),
-        "cold-swap" => hub.migration = Migration::cold_swap(),
+        "cold-swap" => hub.migration = Migration::cold_swap().without_handover(),
         "cold-handover" => {
             let state_ttl = random.millis(500, 20_000);
             hub.migration = Migration::ColdSwap { handover: true, state_ttl, state_query_timeout };
@@ -79,7 +79,7 @@ fn apply(name: &str, hub: &mut HubConfig, random: &mut Random, facts: RunFacts) 
         "autonomous" => hub.migration = Migration::Autonomous,
         "own-migration" => {
             let own = ByParity::numbered(random.below(ByParity::COUNT)).map(Arc::new);
-            hub.migration = own.map_or_else(Migration::cold_swap, |own| Migration::Custom(own));
+            hub.migration = own.map_or(Migration::cold_swap().without_handover(), |own| Migration::Custom(own));
         }
         "pubsub" => hub.synchronization = Synchronization::PubSub { sync_interval },
         "gossip" => {

@@ -8,7 +8,6 @@ use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, Member, Token};
 use process_hub_core::internals::{HandoverStep, HubMessage, StateUse};
 
-use super::record::MIN_PROTOCOL;
 use super::{CheckContext, Event};
 use crate::base::micros;
 use crate::oracles::truth::Instance;
@@ -107,8 +106,7 @@ impl Checks {
                     .config
                     .as_ref()
                     .is_some_and(|config| config.partition == Partition::Divergence);
-                let has_ids = merges && at.record.nodes.iter().all(|node| node.protocol >= MIN_PROTOCOL);
-                if let Some(state) = copy.incoming_state.take().filter(|_| result.is_ok() && has_ids) {
+                if let Some(state) = copy.incoming_state.take().filter(|_| result.is_ok() && merges) {
                     copy.ancestors
                         .extend(self.ancestors.get(&state).into_iter().flatten().chain([&state]));
                 }

@@ -9,7 +9,7 @@ use process_hub_core::id::{ChildId, Member};
 use process_hub_core::internals::{HandoverStep, HubMessage, WireHistory};
 
 use super::handover::instance_of;
-use super::record::{MIN_PROTOCOL, Process};
+use super::record::Process;
 use super::{CheckContext, Event};
 use crate::oracles::seen::Seen;
 
@@ -196,11 +196,7 @@ impl NodeState {
         let is_clean = |report: &WireHistory| report.is_whole && !report.started.contains(&hash(&instance.id));
         let proves = |view: &u64| {
             let reports = self.reports.get(view).map_or(&[][..], Vec::as_slice);
-            let can_report = |member: &&Member| {
-                at.record
-                    .node(member)
-                    .is_some_and(|it| it.id != at.node.id && it.protocol.min(at.node.protocol) >= MIN_PROTOCOL)
-            };
+            let can_report = |member: &&Member| at.record.node(member).is_some_and(|it| it.id != at.node.id);
             let mut members = at
                 .node
                 .views

@@ -1,6 +1,7 @@
 //! "Settings": an operator's order outlasts a restart. Otherwise a node could return without the ordered quorum rule,
 //! or with shorter fences.
 
+use process_hub_core::config::spell_out_stored;
 use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::internals::HubMessage;
 use process_hub_core::saved::SavedState;
@@ -12,6 +13,11 @@ use crate::oracles::seen::Seen;
 
 /// A setting's name and value.
 type Field = (SmolStr, SmolStr);
+
+/// A setting of a hello, as a configuration prints it.
+fn in_full((name, value): &Field) -> Field {
+    (name.clone(), spell_out_stored(value))
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Checks {
@@ -53,7 +59,13 @@ impl Checks {
             }
             // These two inputs may end an order, and no hello need follow at once.
             Event::Received(_, HubMessage::Hello(hello)) if hello.terms.generation >= own.generation => {
-                let replaces = |name| hello.terms.orders.iter().any(|it| it.0 == name && configured.contains(it));
+                let replaces = |name| {
+                    hello
+                        .terms
+                        .orders
+                        .iter()
+                        .any(|it| it.0 == name && configured.contains(&in_full(it)))
+                };
                 ordered.retain(|it| hello.terms.shared.contains(it) && replaces(it.0.clone()));
             }
             Event::Input(Input::Request { request: Request::Steer { act, .. }, .. }) => {
@@ -81,7 +93,7 @@ impl Checks {
                     |it: &Orders| it.configured.iter().filter(is_shared).eq(configured.iter().filter(is_shared));
                 let Some(before) = own.inherited.take().filter(is_as_before) else { return };
 
-                let lost = before.ordered.iter().find(|it| !shared.contains(it));
+                let lost = before.ordered.iter().find(|it| !shared.contains(&in_full(it)));
                 at.check("OBEYED", lost.is_none(), || format!("the node restarts without the ordered {lost:?}"));
             }
             _ => {}

@@ -9,7 +9,7 @@ use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Known, Mark, Standing};
 use process_hub_core::spec::Role;
 
-use super::record::{LeaseAnswer, LeaseRule, MIN_PROTOCOL, Node, Process};
+use super::record::{LeaseAnswer, LeaseRule, Node, Process};
 use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
@@ -293,14 +293,7 @@ impl LeaseHolder {
             return;
         }
 
-        let is_in_epoch = |answer: &LeaseAnswer| {
-            let protocol = || {
-                at.record
-                    .node(&answer.from)
-                    .map_or(0, |voter| voter.protocol.min(node.protocol))
-            };
-            answer.quorum_state.epoch >= node.quorum_state.epoch || protocol() < MIN_PROTOCOL
-        };
+        let is_in_epoch = |answer: &LeaseAnswer| answer.quorum_state.epoch >= node.quorum_state.epoch;
 
         // The step that switches to a shorter lease may first have got a lease of the former length.
         let former = node.rules.iter().nth_back(1).and_then(Option::as_ref);

@@ -15,9 +15,6 @@ use crate::oracles::truth::Truth;
 /// Numbers the processes of a run. A process that raises its boot keeps its number.
 pub(super) type Process = usize;
 
-/// The first protocol version with epochs, tickets, histories and ids of states.
-pub(super) const MIN_PROTOCOL: u16 = 4;
-
 /// A partition strategy with leases, and its times.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct LeaseRule {
@@ -60,7 +57,6 @@ pub(super) struct Node {
     pub(super) id: Process,
     pub(super) host: HostId,
     pub(super) booted_at: u64,
-    pub(super) protocol: u16,
     ppm: i64,
     pub(super) config: Option<HubConfig>,
     /// Whether this step has changed the shared settings.
@@ -295,10 +291,9 @@ impl Record {
                 node.size = size;
                 node.min_size = node.min_size.min(size);
             }
-            Event::Other(&Seen::Configured { config, protocol, ppm, .. }) => {
+            Event::Other(&Seen::Configured { config, ppm, .. }) => {
                 self.has_excess_drift |= ppm.unsigned_abs() > config.clock_drift_ppm.into();
                 let node = &mut self.nodes[id];
-                node.protocol = protocol;
                 node.ppm = ppm;
 
                 if node.config.as_ref() != Some(config) {

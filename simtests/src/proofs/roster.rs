@@ -10,7 +10,7 @@ use process_hub_core::id::{Member, NodeId};
 use process_hub_core::internals::{HubMessage, Standing, WireMemory};
 use process_hub_core::steering::Steer;
 
-use super::record::{LeaseAnswer, MIN_PROTOCOL, Process, quorum_state_of};
+use super::record::{LeaseAnswer, Process, quorum_state_of};
 use super::{CheckContext, Event};
 use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
@@ -319,8 +319,8 @@ impl Entry {
         let is_listed = list.names.contains(&me.node);
         let last = &self.last_sent_names;
         match event {
-            // A change of rule, or an older node, can begin an epoch without a list of names.
-            _ if !at.node.is_guarded() || at.node.rules.len() > 1 || at.truth.older_release => {}
+            // A change of rule can begin an epoch without a list of names.
+            _ if !at.node.is_guarded() || at.node.rules.len() > 1 => {}
             Event::Sent(..) if self.dropped_in == Some(step) => {
                 at.check("SHRINK", !is_listed, || format!("it takes its dropped name back unasked: {list:?}"));
             }
@@ -428,15 +428,7 @@ impl Departure {
                 let all_leave = node
                     .stable_peers(at.record)
                     .all(|(member, it)| self.leaving.contains(member) || !is_ready(it.host));
-                let is_old = |member| {
-                    at.record
-                        .node(member)
-                        .is_some_and(|it| it.id != node.id && it.protocol < MIN_PROTOCOL)
-                };
-                let behind = node
-                    .view
-                    .iter()
-                    .filter(|member| self.queued_behind.contains(member) || is_old(member));
+                let behind = node.view.iter().filter(|member| self.queued_behind.contains(member));
                 at.check("TICKET", all_leave || behind.count() >= node.quorum().0, || {
                     format!("it leaves {:?} with only {:?} behind it", node.view, self.queued_behind)
                 });

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use process_hub_core::Phase;
+use process_hub_core::config::spell_out_stored;
 use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::hook::HookEvent;
@@ -41,9 +42,9 @@ fn rank(terms: &WireTerms) -> Option<Rank> {
 
 fn digest(fields: &[(impl AsRef<str>, impl AsRef<str>)]) -> u64 {
     let hash = |text: &str| stable_hash(text.as_bytes());
-    fields
-        .iter()
-        .fold(0, |all, (name, value)| all ^ hash(name.as_ref()).wrapping_mul(hash(value.as_ref())))
+    fields.iter().fold(0, |all, (name, value)| {
+        all ^ hash(name.as_ref()).wrapping_mul(hash(&spell_out_stored(value.as_ref())))
+    })
 }
 
 impl Checks {

@@ -1,5 +1,7 @@
 //! The coverage of a run, and the coverage that a sweep must reach.
 
+use process_hub_core::wire::VERSIONS;
+
 use super::sweep::{Summary, oracles};
 use super::{DecisionSource, Run};
 use crate::oracles::{ORACLES_DESPITE_INSIDER, ORACLES_WITHOUT_IMPERSONATION};
@@ -25,11 +27,11 @@ const COMMON_COUNTERS: &str = "\
     tail_lost dial_refused dial_timeout dial_unanswered link_replaced link_drained stall_reported datagram \
     relayed_frame relayed_frame_late frame_corrupted timer_twice relayed_frame_twice relayed_frame_astray \
     rests_steered child_start_fails child_slow_start child_ends_in_error child_ends_content child_hangs_on_stop \
-    codec_round_trip other_settings other_encoding other_types spec_unreadable release_rolled_forward \
-    release_rolled_back frame_of_previous_version dial_rejected frame_of_other_encoding misdelivered \
+    codec_round_trip other_settings other_encoding other_types spec_unreadable \
+    dial_rejected frame_of_other_encoding misdelivered \
     acknowledged_late hook_asks monitor_stopped monitor_failed monitor_moved monitor_lost \
     monitor_cancelled roll_out rolled_out told_late getters_race getters_race_after_stop getter_forwards \
-    getter_forwards_across_versions getter_started getter_found getter_other_kind getter_timed_out getter_failed \
+    getter_started getter_found getter_other_kind getter_timed_out getter_failed \
     getter_cancelled shortcut_called shortcut_delivered shortcut_replied shortcut_answered shortcut_recalled \
     name_server_lost timed_cut timed_stall outage outage_ends_link_by_link trial_getters trial_lost_target \
     trial_operators trial_paused trial_relayed trial_restart_of_all trial_roll_out trial_shutdown move_announced \
@@ -45,6 +47,10 @@ const RARE_COUNTERS: &str = "\
     save_failed save_not_put_in_place state_big state_hangs state_refused state_slow state_stale stayed_for_quorum \
     monitor_idle take_hangs take_slow take_refused trial_refused_newcomer trial_setting trial_shards \
     release_lacks_kinds release_has_other_type release_writes_new_type release_has_other_arguments release_fails serving_hangs";
+
+/// The counters that only a build with two protocol versions reaches.
+const VERSION_COUNTERS: &str =
+    "release_rolled_forward release_rolled_back frame_of_previous_version getter_forwards_across_versions";
 
 /// The checks that judge few runs, beside the rare steps of the proofs.
 const RARE_CHECKS: &str = "CUT KEPT";
@@ -142,6 +148,10 @@ impl Summary {
             Profile::Production => words("CALLS AGREE REST QUIET MEMORY healed_partition crash left"),
             _ => words("CALLS SINGLE TOKENS LOCKED HANDOVER healed_partition crash left"),
         };
+
+        if is_whole && VERSIONS.len() > 1 {
+            names.extend(words(VERSION_COUNTERS));
+        }
 
         let is_sized = options.nodes.or(options.children).is_some() || options.seconds.is_some();
         let mut pairs: Vec<_> = reported_features().flat_map(pairs).filter(|_| is_whole && !is_sized).collect();

@@ -555,10 +555,9 @@ impl Run {
         // If a link is cut for good, also compare the registries entry by entry. Relayed messages may be late, so a
         // node may not know of a running copy yet although all nodes agree on the owners.
         let is_parted = self.world.counts.contains_key(PERMANENT_CUT_COUNTER);
-        let shares_metadata = self.world.share_metadata(survivors);
         let entries = |hub: &Hub| {
             let all = hub.registry().iter();
-            Vec::from_iter(all.map(|(id, it)| (id.clone(), shares_metadata.then_some(it.spec), it.placements)))
+            Vec::from_iter(all.map(|(id, it)| (id.clone(), it.spec, it.placements)))
         };
         if is_parted && !hubs.iter().all(|hub| entries(hub) == entries(first)) {
             return false;

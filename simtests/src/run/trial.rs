@@ -71,7 +71,7 @@ impl Run {
         }
 
         self.check_requests(survivors, &mut random);
-        self.move_some(survivors, 0, &mut random);
+        self.move_some(survivors, &mut random);
         if random.chance(250_000) {
             self.world.child_faults.state_refused = STATE_REFUSAL_RATE;
             self.world.child_faults.adopt_refused = STATE_REFUSAL_RATE;
@@ -173,23 +173,11 @@ impl Run {
         request: Request,
         good: impl Fn(&Reply) -> bool,
     ) {
-        self.expect_delayed_reply(host, description, request, 0, good);
-    }
-
-    /// Like [`Run::expect_reply`], for a request that may take `delay` microseconds longer.
-    pub(super) fn expect_delayed_reply(
-        &mut self,
-        host: HostId,
-        description: &'static str,
-        request: Request,
-        delay: u64,
-        good: impl Fn(&Reply) -> bool,
-    ) {
         // Allow an extra second for a move under a custom synchronization strategy. Such a strategy may omit a
         // broadcast, which is then sent again, and this can happen on each of the three nodes involved in a move.
         let is_custom = matches!(self.world.hub_in_effect().synchronization, Synchronization::Custom(_));
         let is_move = matches!(request, Request::Steer { act: Steer::Migrate { .. }, .. });
-        let within = self.bounds().answers + delay + if is_custom && is_move { SECOND } else { 0 };
+        let within = self.bounds().answers + if is_custom && is_move { SECOND } else { 0 };
         self.world.keep_replies = true;
 
         let id = self.world.request(host, request);

@@ -2,16 +2,12 @@
 //! be answered promptly.
 
 use super::Run;
+use crate::base::HostId;
 use crate::base::random::{Random, Stream};
-use crate::base::{HostId, SECOND};
 use crate::oracles::seen::Seen;
-use crate::world::contract::WHOLE_MOVES_SINCE;
 
 /// How many children the trial starts, calls and stops.
 const CHILDREN: usize = 8;
-/// An old relay carries no belongings. The sender finds that out with its first offer, and after a back-off sends the
-/// state alone to another standby.
-const SECOND_ATTEMPT: u64 = 2 * SECOND;
 
 impl Run {
     /// Starts, calls, stops and moves children through random hosts, and checks the answers.
@@ -29,11 +25,6 @@ impl Run {
             self.check_requests(survivors, &mut random);
         }
 
-        let oldest = self
-            .world
-            .hub(survivors[0])
-            .and_then(|hub| hub.protocols().values().min().copied());
-        let has_old_relay = oldest.is_some_and(|protocol| protocol < WHOLE_MOVES_SINCE);
-        self.move_some(survivors, if has_old_relay { SECOND_ATTEMPT } else { 0 }, &mut random);
+        self.move_some(survivors, &mut random);
     }
 }

@@ -59,11 +59,11 @@ impl Run {
 
         self.world.steer(heavy, Steer::Weight(HEAVY_WEIGHT));
         self.agree(survivors);
+        if self.is_over() {
+            return;
+        }
 
-        let hub = self
-            .world
-            .hub(by)
-            .filter(|hub| hub.protocol() >= Spread::SINCE && !self.is_over());
+        let hub = self.world.hub(by);
         let Some((labels, shards)) = hub.and_then(|hub| diverted_shards(hub, survivors)) else { return };
 
         self.world.count("trial_shards");

@@ -28,7 +28,7 @@ const DRAINED_WITHIN: Duration = Duration::from_secs(5);
 impl Run {
     /// Moves a few children, each to a random host. A move must succeed promptly, unless the child belongs there
     /// already. It may take `delay` microseconds longer than other requests.
-    pub(super) fn move_some(&mut self, survivors: &[HostId], delay: u64, random: &mut Random) {
+    pub(super) fn move_some(&mut self, survivors: &[HostId], random: &mut Random) {
         // Move each child only once: a second move through a node that missed the first could return `Superseded`.
         for id in self.some_children(survivors[0], MAX_MOVES, random) {
             let (Some(by), Some(to)) = (random.pick(survivors), random.pick(survivors).filter(|_| !self.is_over()))
@@ -39,7 +39,7 @@ impl Run {
             let to = node_name(to);
             let is_there = self.world.hub(by).is_some_and(|hub| hub.owner(&id) == Some(&to));
             let act = Steer::Migrate { id, to, timeout: TRIAL_TIMEOUT };
-            self.expect_delayed_reply(by, "a move", Request::Steer { hub, act }, delay, |reply| match reply {
+            self.expect_reply(by, "a move", Request::Steer { hub, act }, |reply| match reply {
                 Reply::Steered(Err(SteerError::SameNode { .. })) => is_there,
                 reply => matches!(reply, Reply::Steered(Ok(Steered::Migrated(_)))),
             });

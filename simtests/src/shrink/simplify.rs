@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::config::{HubConfig, Partition, spell_out_stored};
 
 use super::{Shrinker, pieces};
 use crate::base::HostId;
@@ -97,7 +97,7 @@ impl Shrinker {
             .get("partition")
             .filter(|_| nodes > 3 && self.best.len() <= MAX_DECISIONS);
 
-        if rule.is_none_or(|rule| hub.set("partition", rule).is_err()) {
+        if rule.is_none_or(|rule| hub.set("partition", &spell_out_stored(rule)).is_err()) {
             return;
         }
 

@@ -21,9 +21,6 @@ use crate::oracles::history::History;
 /// The shortest timeout or deadline that a drawn run gives a planned act, in microseconds. Traces depend on it.
 pub(crate) const MIN_DRAWN_TIMEOUT: u64 = 5 * SECOND;
 
-/// The first protocol under which mailboxes and belongings move.
-pub(crate) const WHOLE_MOVES_SINCE: u16 = 8;
-
 /// The premises of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contract {
@@ -137,10 +134,6 @@ impl World {
     pub(crate) fn begin_calm_span(&mut self) {
         let hub = self.hub_in_effect();
         let mut premises = self.mail_premises();
-        premises.moves_are_whole = self
-            .running_hosts()
-            .into_iter()
-            .all(|host| self.protocol(host) >= WHOLE_MOVES_SINCE);
         premises.may_fail_messages = hub.window.is_some();
         premises.may_delay_children = !matches!(hub.migration, Migration::ColdSwap { .. } | Migration::HotSwap { .. });
 
@@ -154,7 +147,6 @@ impl World {
 
     fn mail_premises(&self) -> Premises {
         let mut premises = Premises::default();
-        premises.moves_are_whole = !self.two_releases;
         premises.accounts_for_casts = true;
         premises.shows_all_risks = true;
         premises.reports_room = self.mail.setup.reports_room || self.mailbox_capacity == usize::MAX;
@@ -235,7 +227,7 @@ impl World {
         let truth = &self.observer.truth;
         // A disk that its last incarnation has not written is taken for a backup.
         let is_written = self.hosts[host].disk.has_own_state() && !truth.is_down_or_joining(host);
-        if !is_written || !truth.has_disks || truth.older_release {
+        if !is_written || !truth.has_disks {
             self.contract_state.voters.remove(&host);
         }
     }
@@ -305,11 +297,8 @@ impl World {
 
         let booted: Vec<HostId> = (0..self.hosts.len()).filter(|host| self.hosts[*host].incarnation > 0).collect();
         let Some(first) = booted.first().and_then(|host| self.hub(*host)) else { return };
-        let with_metadata = self.share_metadata(&booted);
-        let agrees = |hub: &Hub| {
-            hub.view_hash() == first.view_hash()
-                && hub.registry().digest(with_metadata) == first.registry().digest(with_metadata)
-        };
+        let agrees =
+            |hub: &Hub| hub.view_hash() == first.view_hash() && hub.registry().digest() == first.registry().digest();
         let is_in = |host: &HostId| self.takes_requests(*host) && self.hub(*host).is_some_and(agrees);
         if booted.len() > 1 && booted.iter().all(is_in) && first.view().len() == booted.len() {
             let voters = booted.into_iter().filter(|host| !self.is_forgotten(*host));

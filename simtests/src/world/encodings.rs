@@ -27,12 +27,11 @@ impl World {
             .unwrap_or_default()
     }
 
-    /// Whether the operator restarts a host after the faults, because it was forgotten, or its settings, release, child
-    /// types or encoding differ.
+    /// Whether the operator restarts a host after the faults, because it was forgotten, or its settings, child types or
+    /// encoding differ.
     pub(crate) fn needs_restart(&self, host: HostId) -> bool {
         self.hosts[host].has_skewed_settings
             || self.is_forgotten(host)
-            || self.cannot_change_settings(host)
             || self.is_retyped(host)
             || self.hosts[host].encoding != self.common_encoding()
     }

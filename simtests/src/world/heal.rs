@@ -13,7 +13,6 @@ pub(super) fn heal(world: &mut World, survivors: &[HostId], crashed: &[HostId], 
     world.observer.truth.troubled_until = world.observer.truth.troubled_until.min(world.now);
     world.operator.interrupt();
 
-    world.two_releases &= !world.may_have_other_settings();
     world.want_moments = false;
     world.child_faults = ChildFaults::default();
     world.net_faults = NetFaults {

@@ -223,8 +223,8 @@ pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: Host
         }
         3 => {
             hub.migration = match hub.migration {
-                Migration::ColdSwap { .. } => Migration::hot_swap(),
-                _ => Migration::cold_swap(),
+                Migration::ColdSwap { .. } => Migration::hot_swap().without_handover(),
+                _ => Migration::cold_swap().without_handover(),
             }
         }
         _ => {}

@@ -1,9 +1,9 @@
 //! The variants of a node's inputs, each of which a sweep must send, and the other forms in which drivers send them.
 
 use bytes::Bytes;
-use process_hub_core::driver::{ChildEvent, Effects, Input, Packet, QueuedMessage, Request, Trace, TraceContext};
+use process_hub_core::driver::{ChildEvent, Effects, Input, Packet, Request, SendOptions, Trace, TraceContext};
 use process_hub_core::internals::{Message, encode};
-use process_hub_core::{Node, Queued, Time};
+use process_hub_core::{Node, Time};
 
 /// Lists the variants of each enum, and defines a function that names a value's variant.
 macro_rules! variants {
@@ -25,9 +25,9 @@ variants! {
     input_name(Input): Tick Message Frame Link Request Child Altering Load Unreadable DeferMove Cancel Disk Persisted
         Search Datagram HandlerLimits CannotRun Dropped CutOff Abandoned Account;
     request_name(Request): OpenHub Start Stop Call Cast ResetClusterSize Restore Steer Explain Plan LeaveHub Leave
-        GetOrStart TryLeave TracedCall TracedCast ChangeMetadata Monitor Send Watch;
+        GetOrStart TryLeave ChangeMetadata Monitor Send Watch;
     event_name(ChildEvent): Started StartFailed Exited Replied Altered State StateTaken Refused Unhandled Ending
-        TracedState TracedUnhandled MayMove Idle Room Belongings SnapshotPending StateTried ServingBegun;
+        MayMove Idle Room Belongings SnapshotPending ServingBegun;
 }
 
 /// The size of the parts of a message, in bytes. Real parts are larger, but so are real messages.
@@ -57,27 +57,24 @@ fn trace() -> Trace {
 }
 
 fn traced_request(request: Request) -> Request {
-    match request {
-        Request::Call { hub, to, payload, timeout } => {
-            Request::TracedCall { hub, to, payload, timeout, trace: trace() }
-        }
-        Request::Cast { hub, to, payload } => Request::TracedCast { hub, to, payload, trace: trace() },
-        Request::Send { hub, to, payload, mut options } => {
-            options.trace = Some(trace());
-            Request::Send { hub, to, payload, options }
-        }
-        other => other,
-    }
+    let (hub, to, payload, mut options) = match request {
+        Request::Call { hub, to, payload, timeout } => (hub, to, payload, SendOptions::call(timeout)),
+        Request::Cast { hub, to, payload } => (hub, to, payload, SendOptions::cast_or_drop()),
+        Request::Send { hub, to, payload, options } => (hub, to, payload, options),
+        other => return other,
+    };
+
+    options.trace = Some(trace());
+    Request::Send { hub, to, payload, options }
 }
 
-fn traced_event(event: ChildEvent) -> ChildEvent {
-    let with_trace = |Queued { call, payload }| QueuedMessage::new(call, payload, Some(trace()));
-    let with_traces = |queued: Vec<Queued>| queued.into_iter().map(with_trace).collect();
-    match event {
-        ChildEvent::State { attempt, state, queued } => ChildEvent::state(attempt, state, with_traces(queued)),
-        ChildEvent::Unhandled { queued } => ChildEvent::unhandled(with_traces(queued)),
-        other => other,
+fn traced_event(mut event: ChildEvent) -> ChildEvent {
+    if let ChildEvent::State { queued, .. } | ChildEvent::Unhandled { queued } = &mut event {
+        for message in queued {
+            message.trace = Some(trace());
+        }
     }
+    event
 }
 
 /// Steps a node. A large message arrives in two parts, as on a link that also carries small calls.

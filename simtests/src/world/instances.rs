@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use process_hub_core::ExitReason;
-use process_hub_core::driver::{ChildEvent, Trial};
+use process_hub_core::driver::ChildEvent;
 use process_hub_core::id::ChildId;
 
 use super::World;
@@ -12,7 +12,6 @@ use super::context::context;
 use super::event::ChildStep;
 use super::host::Arrival;
 use super::quirks::{Occasion, QuirkKind};
-use super::release::Interface;
 use crate::base::HostId;
 use crate::oracles::seen::Seen;
 
@@ -26,28 +25,11 @@ impl World {
     }
 
     pub(super) fn serve_child(&mut self, host: HostId, sequence: u64) {
-        let is_successor = self
-            .observer
-            .truth
-            .instance(host, sequence)
-            .is_some_and(|it| it.up_at.is_none());
         if self.hosts[host].children.serve(sequence) {
             self.note_serving(host, sequence);
             self.notify_oracles(&Seen::Serving { host, sequence });
-            if is_successor {
-                self.report_trial(host, sequence, Trial::Passed);
-            }
         }
         self.begin_next_message(host, sequence);
-    }
-
-    /// An effect can cause this report, so the node gets the report after its current step.
-    fn report_trial(&mut self, host: HostId, sequence: u64, trial: Trial) {
-        if self.interface_of(host) == Interface::ReportsTrials
-            && let Some(arrival) = self.undelayed_report(host, sequence, ChildEvent::StateTried { trial })
-        {
-            self.defer_arrival(host, arrival);
-        }
     }
 
     pub(super) fn begin_next_message(&mut self, host: HostId, sequence: u64) {
@@ -137,9 +119,6 @@ impl World {
             }
             Outcome::Adopted { state, ref operations, merge } => {
                 self.notify_oracles(&Seen::StateAdopted { host, sequence, state, operations, merge });
-                if !merge {
-                    self.report_trial(host, sequence, Trial::Pending);
-                }
                 self.send_child_event(host, sequence, ChildEvent::StateTaken { result: Ok(()) });
             }
         }
@@ -147,21 +126,14 @@ impl World {
 
     /// Delivers a child event to its node, sometimes only after the node has made other decisions.
     pub(super) fn send_child_event(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
-        if let Some(arrival) = self.undelayed_report(host, sequence, event) {
-            self.arrive(host, arrival);
-        }
-    }
-
-    /// Lets an instance report an event. Returns `None` if a fault delays the report, or if the host is down.
-    fn undelayed_report(&mut self, host: HostId, sequence: u64, event: ChildEvent) -> Option<Arrival> {
         let rate = if self.healed { 0 } else { self.child_faults.event_delayed };
         let fault = self.dice.roll_for(QuirkKind::ToldLate, rate, Occasion::ChildEvent, host, "");
         if !self.is_up(host) {
-            return None;
+            return;
         }
 
-        let event = self.hosts[host].children.report(context!(self), sequence, event, fault)?;
-        Some(Arrival::Child { hub: self.hub_id().clone(), sequence, event })
+        let Some(event) = self.hosts[host].children.report(context!(self), sequence, event, fault) else { return };
+        self.arrive(host, Arrival::Child { hub: self.hub_id().clone(), sequence, event });
     }
 
     pub(super) fn deliver_delayed_event(&mut self, host: HostId) {

@@ -9,7 +9,7 @@ use process_hub_core::Queued;
 use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effect, Input, Packet, Reply, Request, SendOptions};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, RequestId};
-use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::internals::{HubMessage, MailRequest, Message};
 use process_hub_core::request::Target;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +21,7 @@ use crate::base::names::{child_id, hub_id, node_name};
 use crate::oracles::payload::operation_of;
 use crate::oracles::seen::Violation;
 
-/// How a run's drivers treat mailboxes. The default is a driver from before protocol 8.
+/// How a run's drivers treat mailboxes. The default is a driver that reports the least.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MailSetup {
@@ -48,7 +48,7 @@ pub struct MailSetup {
 /// A way in which a move loses or reorders things. The simulated driver brings each about in an unchanged core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MailDefect {
-    /// A node pours a mailbox into the link, as under protocol 7.
+    /// A node pours a mailbox into the link, which drops and counts the casts.
     PourIntoLink,
     /// A node pours its backlog into the mailbox.
     PourIntoMailbox,
@@ -101,7 +101,7 @@ impl World {
     pub(super) fn apply_to_mail(&mut self, host: HostId, effect: Effect) -> Option<Effect> {
         match effect {
             Effect::Deliver { id, sequence, call, payload, .. } => {
-                self.deliver(host, id, sequence, Queued { call, payload })
+                self.deliver(host, id, sequence, Queued::new(call, payload, None))
             }
             Effect::AwaitRoom { sequence, is_half, .. } => {
                 self.hosts[host].children.await_room(sequence, is_half);
@@ -117,6 +117,10 @@ impl World {
             Effect::Belongings(belongings) => self.mail.arriving = *belongings,
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::MailKept { .. }, .. }), .. }
                 if self.mail.has(MailDefect::SkipFlush) => {}
+            mut send @ Effect::Send { .. } if self.mail.has(MailDefect::PourIntoLink) => {
+                self.drop_parcel_casts(host, &mut send);
+                return Some(send);
+            }
             Effect::GiveState { ref id, ref state, .. } => {
                 let belongings = &std::mem::take(&mut self.mail.arriving);
                 if self.mail.setup.has_belongings {
@@ -143,6 +147,16 @@ impl World {
         }
 
         None
+    }
+
+    /// Empties a parcel, and counts its casts as dropped.
+    fn drop_parcel_casts(&mut self, host: HostId, effect: &mut Effect) {
+        if let Effect::Send { message: Packet(Message::Hub { body, .. }), .. } = effect
+            && let HubMessage::Mail { id, request: MailRequest::Parcel { casts, .. }, .. } = body
+        {
+            let count = std::mem::take(casts).len() as u64;
+            self.record_mail(host, id, Event::Dropped { count });
+        }
     }
 
     /// Queues a message in an instance's mailbox, unless the instance is not up or the mailbox is full.

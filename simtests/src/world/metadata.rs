@@ -6,7 +6,6 @@ use process_hub_core::driver::Request;
 use process_hub_core::metadata::MetadataChange;
 
 use super::World;
-use crate::base::HostId;
 use crate::base::names::child_id;
 
 impl World {
@@ -19,10 +18,5 @@ impl World {
         let hub = self.hub_id().clone();
         let timeout = Duration::from_micros(timeout);
         Request::ChangeMetadata { hub, id: child_id(child), change, timeout }
-    }
-
-    /// Whether all these hosts speak a protocol that has changes of metadata.
-    pub(crate) fn share_metadata(&self, hosts: &[HostId]) -> bool {
-        hosts.iter().all(|host| self.hosts[*host].protocols.last() >= Some(&7))
     }
 }

@@ -159,7 +159,6 @@ pub(crate) struct World {
     pub(crate) clocks_jump: bool,
     /// Whether some incarnations run the previous release.
     pub(crate) two_releases: bool,
-    pub(crate) drivers: release::Drivers,
     pub(crate) mail: mail::Mail,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox_capacity: usize,
@@ -236,7 +235,6 @@ impl World {
             disk_failure_rate: 0,
             clocks_jump: false,
             two_releases: false,
-            drivers: release::Drivers::default(),
             mail: mail::Mail::default(),
             mailbox_capacity: usize::MAX,
             frame_gap: 0,

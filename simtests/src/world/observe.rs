@@ -65,9 +65,8 @@ impl World {
         let Some(process) = self.hosts[host].process.as_ref() else { return false };
         if let Some(hub) = process.node.hub(&self.config.hub.id).filter(|_| viewed) {
             let config = hub.config();
-            let protocol = hub.max_protocol();
             let ppm = self.hosts[host].clock.ppm();
-            self.observer.see(self.now, &Seen::Configured { host, config, protocol, ppm });
+            self.observer.see(self.now, &Seen::Configured { host, config, ppm });
 
             let view = hub.view();
             self.contract_state.is_whole &= view == self.observer.truth.hosts[host].view;

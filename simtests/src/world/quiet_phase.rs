@@ -102,9 +102,7 @@ impl World {
     /// Whether the hosts of a part have different settings in effect, and one host cannot adopt those of the others.
     fn has_conflicting_settings(&self, part: &[HostId]) -> bool {
         let settings = part.iter().filter_map(|host| Some(self.hub(*host)?.config().shared_fields()));
-        part.iter()
-            .any(|host| self.cannot_change_settings(*host) || self.lacks_custom_strategy(*host))
-            && settings.collect::<BTreeSet<_>>().len() > 1
+        part.iter().any(|host| self.lacks_custom_strategy(*host)) && settings.collect::<BTreeSet<_>>().len() > 1
     }
 
     /// Splits the serving hosts of a divided part by their settings.
@@ -199,7 +197,7 @@ impl World {
         for (node, hub) in hubs() {
             for (id, row) in hub.registry().iter() {
                 part.lists(&node, id, row.spec.as_deref().map(version), &row.placements);
-                if let Some(spec) = row.spec.filter(|_| self.share_metadata(hosts)) {
+                if let Some(spec) = row.spec {
                     part.lists_metadata(&node, id, &spec.metadata);
                 }
             }
@@ -245,16 +243,17 @@ impl World {
             .count();
         let most = copies(hosts.len() + locked).min(hosts.len());
 
-        // Protocol 2 cannot report an unreadable child.
-        let lacks_reports = hosts.iter().any(|host| self.hosts[*host].protocols.last() == Some(&2));
         for (id, spec) in hub.registry().iter().filter_map(|(id, row)| Some((id, row.spec?))) {
             let is_able = |(name, node): &(&NodeId, &NodeSteering)| {
                 let takes = !node.cordoned && !node.draining && node.weight > 0 && node.labels.cover(&spec.requires);
                 let is_named = !names_nodes || hub.owners(id).contains(name);
                 takes && is_named && self.host_named(name).is_some_and(|host| !self.cannot_read(host, id))
             };
-            let may_wait = has_locked_member || lacks_reports && hosts.iter().any(|host| self.cannot_read(*host, id));
-            let able = if may_wait { 0 } else { steering.nodes.iter().filter(is_able).count() };
+            let able = if has_locked_member {
+                0
+            } else {
+                steering.nodes.iter().filter(is_able).count()
+            };
             part.expects(id, copies(able)..=most);
 
             // Only a hub with leases keeps states through a lock.

@@ -1,12 +1,11 @@
-//! Simulates two releases in one cluster: some nodes use an older protocol version, or have child types that cannot
-//! read some children's arguments.
+//! Simulates two releases in one cluster: some nodes use the previous protocol version, or have child types that
+//! cannot read some children's arguments.
 
 use process_hub_core::config::HubOptions;
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::{Message, encode_in};
 use process_hub_core::wire::{PROTOCOL, VERSIONS};
-use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::host::Arrival;
@@ -20,43 +19,7 @@ use crate::oracles::ledger;
 /// rolling restart takes.
 const RELEASE_PERIOD: u64 = 12_000_000;
 
-/// How a run's drivers end a move.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Drivers {
-    /// No driver confirms serving.
-    #[default]
-    Plain,
-    /// All drivers confirm serving, as those of this workspace do.
-    Confirming,
-    /// Each incarnation draws whether its driver is plain, reports trials or confirms serving.
-    Mixed,
-}
-
-/// The interface that one driver uses.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Interface {
-    Plain,
-    ReportsTrials,
-    ConfirmsServing,
-}
-
 impl World {
-    pub(super) fn interface_of(&self, host: HostId) -> Interface {
-        match self.drivers {
-            Drivers::Plain => Interface::Plain,
-            Drivers::Confirming => Interface::ConfirmsServing,
-            Drivers::Mixed => {
-                let key = [u64::MAX - 2, host as u64, self.hosts[host].incarnation.into()];
-                match Random::keyed(self.config.seed, Purpose::Nodes, key).below(4) {
-                    0 => Interface::Plain,
-                    1 => Interface::ReportsTrials,
-                    _ => Interface::ConfirmsServing,
-                }
-            }
-        }
-    }
-
     /// Chooses the protocol version of a node that has just booted, and returns the options for its hubs. On its first
     /// boot each node gets a random version. A restarted node gets the release that is currently being deployed, which
     /// may be newer or older than its previous one.
@@ -68,14 +31,8 @@ impl World {
             [u64::MAX - 1, host as u64]
         };
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
-        let protocol = match self.two_releases.then(|| (random.coin(), random.coin() && random.coin())) {
-            _ if self.mail.has(MailDefect::PourIntoLink) => 7,
-            Some((true, _)) => *VERSIONS.start(),
-            Some((false, true)) => *VERSIONS.start() + 1,
-            Some((false, false)) if random.coin() => *VERSIONS.start() + 2,
-            Some((false, false)) if random.coin() => PROTOCOL - 1 - u16::from(random.coin()),
-            _ => PROTOCOL,
-        };
+        let is_previous = self.two_releases && random.coin();
+        let protocol = if is_previous { *VERSIONS.start() } else { PROTOCOL };
 
         self.hosts[host].protocols.push(protocol);
         match former {
@@ -88,8 +45,6 @@ impl World {
         options.max_protocol = protocol;
         options.reports_room = self.mail.setup.reports_room && !self.mail.has(MailDefect::PourIntoMailbox);
         options.accounting.answers_abandon = self.mail.setup.reports_work;
-        options.reports_trials = self.interface_of(host) == Interface::ReportsTrials;
-        options.confirms_serving = self.interface_of(host) == Interface::ConfirmsServing;
         self.breakages.configure(&mut options);
         self.install_deployed_release(host, &mut options);
         options

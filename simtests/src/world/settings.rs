@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
+use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization, spell_out_stored};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::steering::{Hindrance, Steer};
 use process_hub_core::{Hub, Phase};
@@ -50,7 +50,7 @@ impl World {
         self.count("setting_ordered");
         self.note_act(&Act::Set { host, field: field.to_owned(), value: value.to_owned() });
         self.expect_setting(field, value);
-        self.steer(host, Steer::Set { name: field.into(), value: value.into() });
+        self.steer(host, Steer::Set { name: field.into(), value: spell_out_stored(value) });
     }
 
     /// Prepares the oracles for a setting's new value, which may take effect later, even after the faults have ended.
@@ -58,7 +58,7 @@ impl World {
     fn expect_setting(&mut self, field: &str, value: &str) {
         self.watch_settings();
         let mut config = self.config.hub.clone();
-        if field == "partition" && config.set(field, value).is_ok() {
+        if field == "partition" && config.set(field, &spell_out_stored(value)).is_ok() {
             self.set_bounds(self.config.bounds.with_times_of(&self.bounds_of(&config)));
         }
     }
@@ -89,7 +89,9 @@ impl World {
     pub(super) fn apply_flags(&self, host: HostId, config: &mut HubConfig) {
         let mut wish = config.clone();
         let mut flags = self.settings.flags.get(&host).into_iter().flatten();
-        if flags.all(|(field, value)| wish.set(field, value).is_ok()) && wish.check().is_ok() {
+        let is_read = flags.all(|(field, value)| wish.set(field, &spell_out_stored(value)).is_ok());
+        let has_handover_with_replicas = wish.migration.hands_over() && wish.redundancy.is_several();
+        if is_read && !has_handover_with_replicas && wish.check().is_ok() {
             if let Synchronization::PubSub { sync_interval } | Synchronization::Gossip { sync_interval, .. } =
                 &mut wish.synchronization
             {
@@ -229,11 +231,6 @@ impl World {
             .iter()
             .find_map(takes_part)
             .map_or(&self.config.hub, Hub::config)
-    }
-
-    /// Whether a host runs protocol version 2, which cannot change settings, in a run where settings may differ.
-    pub(crate) fn cannot_change_settings(&self, host: HostId) -> bool {
-        self.may_have_other_settings() && self.hosts[host].protocols.last().is_some_and(|version| *version == 2)
     }
 
     /// Whether the host's program was started without a custom strategy that the others have.

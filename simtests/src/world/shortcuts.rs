@@ -4,9 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{
-    ChildEvent, Effect, Effects, Input, Lane, LinkEvent, QueuedMessage, Request, SendOptions,
-};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Lane, LinkEvent, Queued, Request, SendOptions};
 use process_hub_core::id::{ChildId, HubId, Kind, Member, RequestId};
 use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
 use process_hub_core::{Node, Time};
@@ -137,7 +135,7 @@ impl World {
                     .then_some("shortcut_replied");
             }
             Input::Message { from, message } if message.traffic() != Traffic::Other => {
-                let deliver = |id: &ChildId, sequence, _: Option<&Kind>, QueuedMessage { call, payload, .. }| {
+                let deliver = |id: &ChildId, sequence, _: Option<&Kind>, Queued { call, payload, .. }| {
                     let fits = serves()
                         && mailboxes.get(id) == Some(&sequence)
                         && this.children.has_room(sequence, self.mailbox_capacity);

@@ -46,9 +46,9 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
 #[test]
 #[ignore = "long"]
 fn cold_swap_limits_concurrent_moves() {
-    let (missing, _) = growth(&Migration::cold_swap(), 2);
+    let (missing, _) = growth(&Migration::cold_swap().without_handover(), 2);
     assert!((1..=4).contains(&missing), "{missing} children did not serve at one time");
-    let (all, _) = growth(&Migration::cold_swap(), 256);
+    let (all, _) = growth(&Migration::cold_swap().without_handover(), 256);
     assert!(all > 10, "with a large budget all move at once: {all}");
 }
 
@@ -56,7 +56,7 @@ fn cold_swap_limits_concurrent_moves() {
 #[test]
 #[ignore = "long"]
 fn hot_swap_limits_concurrent_moves() {
-    let hot = Migration::hot_swap();
+    let hot = Migration::hot_swap().without_handover();
     let (missing, spare) = growth(&hot, 2);
     assert_eq!(missing, 0);
     assert!((1..=8).contains(&spare), "{spare} children were there twice at one time");
@@ -67,12 +67,10 @@ fn hot_swap_limits_concurrent_moves() {
 /// A child that cannot start on its new node delays other moves only for a while.
 #[test]
 fn failing_moves_do_not_block_others() {
-    let mut c = Cluster::unbooted(3, |hub: &mut HubConfig| {
+    let mut c = Cluster::unbooted(4, |hub: &mut HubConfig| {
         hub.concurrent_moves = 1;
         hub.stop_timeout = Duration::from_millis(500);
     });
-    // A node that confirms serving would refuse the other children, which would then stay where they are.
-    c.use_plain_drivers();
     c.boot("n1");
     c.boot("n2");
     c.settle();
@@ -80,12 +78,15 @@ fn failing_moves_do_not_block_others() {
     c.start("n1", &(0..CHILDREN).map(|child| format!("c{child}")).collect::<Vec<_>>());
     c.starts_fail_on("n3", true);
     c.boot("n3");
+    c.boot("n4");
     c.run_for_secs(20);
 
-    let gone = CHILDREN - c.placed().values().filter(|copies| !copies.is_empty()).count();
-    assert!(gone > 10, "they left one after the other although none came up: {gone}");
+    let moved = c.placed().values().flatten().filter(|pid| pid.node.as_str() == "n4").count();
+    assert!(moved > 10, "n4 has its share, although no child came up on n3: {moved}");
 
+    // n3 pauses for up to 30 s between two tries.
     c.starts_fail_on("n3", false);
+    c.run_for_secs(40);
     c.settle();
     c.assert_converged();
 }

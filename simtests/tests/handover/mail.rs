@@ -63,7 +63,7 @@ fn a_long_mailbox_outlasts_a_cold_move() {
 #[test]
 fn drawn_runs_move_full_mailboxes() {
     let mut options = Options::default();
-    let moves = (0..20).filter(|seed| {
+    let moves = (0..60).filter(|seed| {
         options.profile = Profile::Planned;
         options.seed = *seed;
         run(&options, false).faults.contains_key("full_mailbox_moved")

@@ -131,7 +131,7 @@ fn i16_a_node_that_leaves_hands_over() {
 /// Failure 4 in `simtests/CONFORMANCE.md`: after a hot swap without handover, the original ran every moved child twice.
 #[test]
 fn hot_swap_leaves_no_duplicates() {
-    let mut c = Cluster::unbooted(3, |hub| hub.migration = Migration::hot_swap());
+    let mut c = Cluster::unbooted(3, |hub| hub.migration = Migration::hot_swap().without_handover());
     c.boot("n1");
     c.settle();
 

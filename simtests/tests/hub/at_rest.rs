@@ -155,7 +155,7 @@ fn pins_do_not_block_promotion_while_paused() {
 #[test]
 fn drain_completes_while_rebalancing_is_paused() {
     let mut c = Cluster::with(3, |hub| {
-        hub.migration = Migration::hot_swap();
+        hub.migration = Migration::hot_swap().without_handover();
         hub.redundancy =
             Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActiveActive, signal: Signal::None };
     });
@@ -194,7 +194,7 @@ fn others(than: &str) -> BTreeSet<String> {
 #[test]
 fn cordoned_owner_leaves_no_surplus_copies() {
     let mut c = Cluster::with(6, |hub| {
-        hub.migration = Migration::hot_swap();
+        hub.migration = Migration::hot_swap().without_handover();
         hub.redundancy =
             Redundancy::Replication { factor: Factor::Copies(3), model: Model::ActiveActive, signal: Signal::None };
     });
@@ -220,7 +220,7 @@ fn full_shutdown_does_not_wait() {
     for (partition, synchronization) in
         [(quorum.clone(), Synchronization::default()), (quorum, gossip()), (Partition::Divergence, gossip())]
     {
-        for migration in [Migration::default(), Migration::cold_swap().with_handover()] {
+        for migration in [Migration::cold_swap().without_handover(), Migration::cold_swap().with_handover()] {
             let mut c = Cluster::with(5, |hub| {
                 hub.partition = partition.clone();
                 hub.synchronization = synchronization.clone();

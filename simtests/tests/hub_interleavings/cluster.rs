@@ -59,6 +59,8 @@ impl Scenario {
     /// Three nodes that have met, with no requests and no faults.
     pub(crate) fn new() -> Self {
         let mut config = HubConfig::new(HubId::new("h").unwrap());
+        // The instances of this model have no states.
+        config.migration = config.migration.without_handover();
         config.first_start = true;
         // Disable the periodic registry comparisons, since they would never end. Nodes still compare their registries
         // when they exchange hello messages.

@@ -121,9 +121,9 @@ fn some_hub() -> impl Strategy<Value = (Distribution, Redundancy, Migration)> {
     let one = (
         Just(Redundancy::Singularity),
         select(vec![
-            Migration::cold_swap(),
+            Migration::cold_swap().without_handover(),
             Migration::cold_swap().with_handover(),
-            Migration::hot_swap(),
+            Migration::hot_swap().without_handover(),
             Migration::hot_swap().with_handover(),
             Migration::Autonomous,
         ]),
@@ -136,7 +136,10 @@ fn some_hub() -> impl Strategy<Value = (Distribution, Redundancy, Migration)> {
         Redundancy::Custom(Arc::new(Half)),
     ]);
 
-    let several = (several, select(vec![Migration::cold_swap(), Migration::hot_swap()]));
+    let several = (
+        several,
+        select(vec![Migration::cold_swap().without_handover(), Migration::hot_swap().without_handover()]),
+    );
     (select(distributions), prop_oneof![one, several])
         .prop_map(|(distribution, (redundancy, migration))| (distribution, redundancy, migration))
 }

@@ -73,7 +73,9 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
 #[test]
 fn surplus_copy_ends_while_paused() {
     let hub = HubId::new("hub").expect("a name");
-    for migration in [Migration::default(), Migration::from_str("hot:handover").expect("a strategy")] {
+    for migration in
+        [Migration::cold_swap().without_handover(), Migration::from_str("hot:handover").expect("a strategy")]
+    {
         let c = meets_while_paused(migration.clone(), &hub);
         assert_eq!(c.placed()["a"].len(), 1, "{migration}");
     }

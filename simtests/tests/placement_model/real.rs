@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use process_hub_core::config::{Factor, HubConfig, HubOptions, Migration, Model, Redundancy, Signal};
+use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
 use process_hub_core::driver::testing::{Due, Instances, Output};
 use process_hub_core::driver::{ChildEvent, Effect, Request};
 use process_hub_core::hashing::{Ring, stable_hash};
@@ -38,8 +38,9 @@ fn index(node: &NodeId) -> usize {
 
 fn config(scenario: &Scenario) -> HubConfig {
     let mut config = HubConfig::new(HubId::new("hub").unwrap());
+    config.migration = config.migration.without_handover();
     if scenario.hub.hot {
-        config.migration = Migration::hot_swap();
+        config.migration = Migration::hot_swap().without_handover();
     }
     if let Migration::HotSwap { handover, .. } = &mut config.migration {
         *handover = scenario.hub.hands_over();
@@ -54,12 +55,7 @@ fn config(scenario: &Scenario) -> HubConfig {
 }
 
 fn hub(scenario: &Scenario, at: usize, now: Time) -> Hub {
-    let mut options = HubOptions::default();
-    options.confirms_serving = true;
-
-    let mut hub = Hub::new(config(scenario), member(at), at == 0, now).unwrap();
-    hub.set_options(options);
-    hub
+    Hub::new(config(scenario), member(at), at == 0, now).unwrap()
 }
 
 /// Finds a child id for which the real hash ring orders the nodes as the model does for its first child.

@@ -29,7 +29,9 @@ fn assert_return_starts_nothing(mut c: Cluster) {
 
 #[test]
 fn node_that_was_cut_off_starts_no_stopped_child() {
-    for migration in [Migration::cold_swap(), Migration::hot_swap().with_handover(), Migration::Autonomous] {
+    for migration in
+        [Migration::cold_swap().without_handover(), Migration::hot_swap().with_handover(), Migration::Autonomous]
+    {
         let (mut c, children) = cluster(migration);
         cut_off_n1(&mut c);
         assert_eq!(c.stop("n2", &children).errors, []);
@@ -39,7 +41,7 @@ fn node_that_was_cut_off_starts_no_stopped_child() {
 
 #[test]
 fn moved_children_do_not_move_back() {
-    let (mut c, children) = cluster(Migration::cold_swap());
+    let (mut c, children) = cluster(Migration::cold_swap().without_handover());
     let own: Vec<&String> = children.iter().filter(|child| c.host_of(child) == "n1").collect();
     cut_off_n1(&mut c);
 

@@ -56,7 +56,7 @@ async fn serve(node: NodeHandle) -> Result<(), Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // The node reports slips and losses in its log.
+    // The node logs its warnings through `tracing`.
     tracing_subscriber::fmt()
         .with_env_filter("warn")
         .log_internal_errors(false)

@@ -137,7 +137,7 @@ async fn the_admin_api_answers_with_the_causes() {
     let _hub = builder.child::<Own>().child::<Account>().start().await.unwrap();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let admin = listener.local_addr().unwrap();
-    let _server = Admin::new(node.clone()).serve(listener).unwrap();
+    let _server = Admin::new(node.clone()).without_token().serve(listener).unwrap();
 
     let answer = post(admin, "", r#"{"children":[{"id":"a","kind":"own"},{"id":"b","kind":"account"}]}"#);
     assert!(answer.contains(CHAIN), "{answer}");

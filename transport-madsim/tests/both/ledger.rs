@@ -76,7 +76,7 @@ impl Child for Ledger {
     async fn handle(&mut self, message: Ask, ctx: &mut Context<Self>) -> String {
         match message {
             Ask::Pay { id } if self.bug == Some(Bug::RepliesEarly) => {
-                ctx.send_after(Duration::from_millis(5), Ask::Save { id });
+                ctx.set_timer(format!("save-{id}"), Duration::from_millis(5), Ask::Save { id });
             }
             Ask::Pay { id } | Ask::Save { id } => self.save(ctx.id().as_str(), id).await,
         }
@@ -100,7 +100,7 @@ impl Child for Ledger {
 
 fn simulation() -> Simulation {
     Simulation::of(|hub| hub.child::<Ledger>())
-        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .hub(|config| config.migration = Migration::hot_swap())
         .faults(Faults::any())
         .seeds(0..50)
         .shrink_time(std::time::Duration::MAX)
@@ -208,10 +208,14 @@ fn unconditional_writes_lose_payments_in_partitions() {
 }
 
 /// A quorum lets only one instance serve. So only a write that is already on its way can overwrite a successor's.
+/// The hub has no handover, so that each move loads the book from the database.
 #[test]
 fn the_default_seeds_find_an_unfenced_write_under_a_quorum() {
     let simulation = Simulation::of(|hub| hub.child::<Ledger>())
-        .hub(|config| config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true })
+        .hub(|config| {
+            config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
+            config.migration = Migration::cold_swap().without_handover();
+        })
         .faults(Faults::any())
         .shrink_runs(0);
 

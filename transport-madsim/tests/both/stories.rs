@@ -279,8 +279,9 @@ fn a_story_names_the_message_of_an_ask_and_a_move_without_handover() {
         panic!("b has forgotten 77");
     };
 
-    let report = probes(Faults::none()).try_run(scenario).unwrap_err().to_string();
-    assert!(report.contains("A caller sends 77 to b") && report.contains("lacks `with_handover()`"), "{report}");
+    let simulation = probes(Faults::none()).hub(|config| config.set("migration", "cold:handover=false").unwrap());
+    let report = simulation.try_run(scenario).unwrap_err().to_string();
+    assert!(report.contains("A caller sends 77 to b") && report.contains("the hub has no handover"), "{report}");
 }
 
 #[derive(Default)]

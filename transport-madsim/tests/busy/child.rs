@@ -614,7 +614,15 @@ where
 
         match &name {
             Some(name) => ctx.set_timer(name, span, Message::Timer(timer, next)),
-            None => _ = ctx.send_after(span, Message::Timer(timer, next)),
+            None => {
+                ctx.run_after(span, move |busy, ctx| {
+                    busy.note(What::TimerFires { timer });
+                    // A closure cannot await the next turn's deeds.
+                    if let Some(next) = next {
+                        ctx.attach_messages(stream::iter([Message::Item(next)]));
+                    }
+                });
+            }
         }
         self.note(What::SetsTimer { timer, name, due: record.now() + span });
     }

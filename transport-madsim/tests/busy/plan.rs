@@ -278,7 +278,7 @@ impl Plan {
 }
 
 fn draw_hub(hub: usize, is_usual: bool, dice: &mut Dice) -> HubPlan {
-    let swap = dice.pick(&[Migration::hot_swap(), Migration::cold_swap()]);
+    let swap = dice.pick(&[Migration::hot_swap().without_handover(), Migration::cold_swap().without_handover()]);
     HubPlan {
         migration: if !is_usual && dice.one_in(3) { swap } else { swap.with_handover() },
         opens_after: if hub == 0 {

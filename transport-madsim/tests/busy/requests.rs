@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub::{
-    CallError, CallRefusal, ChildFailure, ChildRef, ChildSpec, GetOrStartError, Hub, MetadataChange, MetadataError,
+    CallError, CallRefusal, ChildFailure, ChildSpec, GetOrStartError, Hub, MetadataChange, MetadataError,
     MetadataRefusal, NodeHandle, SpecExt, SteerError, SteerRefusal,
 };
 use process_hub_checks::busy::{Answer, Request, Verb};
@@ -15,6 +15,8 @@ use super::plan::{Dice, HUBS, Plan};
 use super::record::Record;
 
 const TIMEOUT_MILLIS: &[u64] = &[1_000, 5_000, 5_000, 5_000, 20_000];
+/// How long a cast that may be dropped waits for its child to come up.
+const PLAIN_CAST_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(super) struct Sender {
@@ -76,8 +78,8 @@ impl Sender {
                 let child = hub.child(&self.plan.children[to].id).typed::<K>().with_timeout(timeout);
                 match verb {
                     Verb::Call => child.call(job).await,
-                    Verb::ConfirmedCast => ChildRef::with_backpressure(child).cast(job).await.map(|()| Some(request)),
-                    _ => child.cast(job).await.map(|()| Some(request)),
+                    Verb::ConfirmedCast => child.cast(job).await.map(|()| Some(request)),
+                    _ => child.with_timeout(PLAIN_CAST_TIMEOUT).cast_or_drop(job).await.map(|()| Some(request)),
                 }
             });
 

@@ -81,7 +81,7 @@ async fn shop(cluster: Arc<Cluster>) {
 #[test]
 fn each_order_is_charged_once() {
     Simulation::of(|hub| hub.child::<Account>().child::<Order>())
-        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .hub(|config| config.migration = Migration::hot_swap())
         .faults(Faults::any())
         .wait_limit(Duration::from_secs(30))
         .require([Reached::Move, Reached::Takeover, Reached::UncertainCall])

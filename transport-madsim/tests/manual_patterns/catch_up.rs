@@ -84,7 +84,7 @@ async fn chat(cluster: Arc<Cluster>) {
 #[test]
 fn the_mirror_catches_up() {
     Simulation::of(|hub| hub.child::<Room>().child::<Mirror>())
-        .hub(|config| config.migration = Migration::hot_swap().with_handover())
+        .hub(|config| config.migration = Migration::hot_swap())
         .faults(Faults::any())
         .wait_limit(Duration::from_secs(30))
         .require([Reached::Move, Reached::Takeover])

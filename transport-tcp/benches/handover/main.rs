@@ -32,7 +32,7 @@ fn main() {
 }
 
 fn config() -> HubConfig {
-    let migration = Migration::hot_swap().with_handover();
+    let migration = Migration::hot_swap();
     HubConfig { migration, ..HubConfig::new(HubId::new("bench").unwrap()) }
 }
 

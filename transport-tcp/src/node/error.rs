@@ -54,12 +54,15 @@ pub enum StartError {
         /// The listen address.
         addr: Addr,
     },
-    /// The node would listen beyond loopback with the public development cookie.
+    /// The node would listen beyond loopback with its user's cookie, which other machines do not have.
     #[error("{addr} can be reached from other machines, and no cookie was given: give the cluster's secret")]
     CookieNeeded {
         /// The listen address.
         addr: Addr,
     },
+    /// The operating system has no random numbers for the default cookie.
+    #[error("the system has no random numbers for a cookie ({0}): give the cluster's secret")]
+    NoRandomness(#[source] io::Error),
     /// The directory for the recording of the node's inputs cannot be written to.
     #[error("{} cannot hold the node's record ({source}): name a directory that can be written to", dir.display())]
     Record {

@@ -24,8 +24,8 @@ use process_hub_core::spec::Labels;
 #[cfg(feature = "tls")]
 use crate::TlsFiles;
 
-/// The default cookie (the cluster's secret). It is public and protects nothing, so nodes that use it listen on
-/// loopback only.
+/// A public cookie, which admits every user who can connect. Give it to [`NodeBuilder::cookie`] only to join nodes that
+/// have it, and rotate it away afterwards.
 pub const DEVELOPMENT_COOKIE: &str = "process-hub development cookie: public, for loopback only";
 
 /// The entry point for starting a node: see [`Node::builder`].
@@ -69,7 +69,6 @@ impl Node {
             record: None,
             data: None,
             busy_poll: Duration::ZERO,
-            handover: false,
             #[cfg(feature = "leave-on-signal")]
             stop_times: run::StopTimes::default(),
         }
@@ -101,7 +100,6 @@ pub struct NodeBuilder {
     record: Option<Record>,
     data: Option<Data>,
     busy_poll: Duration,
-    handover: bool,
     #[cfg(feature = "leave-on-signal")]
     stop_times: run::StopTimes,
 }
@@ -151,9 +149,12 @@ impl NodeBuilder {
         self
     }
 
-    /// The cluster's secret, ideally 32 random bytes: the log warns of a shorter one. Default: [`DEVELOPMENT_COOKIE`],
-    /// on loopback only. To rotate it, call this twice: first with the new cookie, then with the previous one, which is
-    /// still accepted. Further calls are ignored.
+    /// The cluster's secret, ideally 32 random bytes: the log warns of a shorter one. To rotate it, call this twice:
+    /// first with the new cookie, then with the previous one, which is still accepted. Further calls are ignored.
+    ///
+    /// Default, on loopback only: the private cookie of the user who runs this process. That is the file `cookie` in
+    /// `$PROCESS_HUB_SECRETS`, or else in `~/.process-hub`, and the first node makes it. If that file cannot be made or
+    /// is not private, the node logs a warning, and only nodes of the same process can join it.
     pub fn cookie(mut self, secret: impl AsRef<[u8]>) -> Self {
         self.cookies = self.cookies.and_then(|mut cookies| {
             cookies.push(Cookie::new(secret)?);
@@ -258,12 +259,6 @@ impl NodeBuilder {
     pub fn saved_store(mut self, store: impl SavedStore) -> Self {
         self.data = Some(Data::Custom(Store::new(store)));
         self
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `saved_store`")]
-    pub fn store(self, store: impl SavedStore) -> Self {
-        self.saved_store(store)
     }
 
     /// After a link has received bytes, keeps polling it for `window` (for example 100 µs), so that the thread is still

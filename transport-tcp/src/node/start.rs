@@ -6,12 +6,13 @@ use std::pin::Pin;
 use driver::record::Sink;
 use driver::saved::Store;
 use driver::{Cookie, NodeHandle, NodeOptions, StartNodeError};
+use process_hub_codec::user_secrets::UserSecret;
 use process_hub_core::id::{Addr, NodeId};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::addresses::{check_addr_syntax, check_exposure, first_bindable, resolve};
 use super::error::StartError;
-use super::{DEVELOPMENT_COOKIE, Data, NodeBuilder, Record, sigterm};
+use super::{Data, NodeBuilder, Record, sigterm};
 use crate::transport::busy_poll::BusyPoll;
 use crate::{DataDir, DataDirError, RecordFiles, Tcp, Tokio};
 #[cfg(feature = "tls")]
@@ -21,7 +22,7 @@ const LOG: &str = "process_hub_tcp::node";
 
 impl NodeBuilder {
     /// Starts the node on the current tokio runtime. When this returns, the node is listening and
-    /// looking for its peers. Unlike `run`, this installs no signal handler, and turns no handover on.
+    /// looking for its peers. Unlike `run`, this installs no signal handler.
     ///
     /// # Errors
     /// See [`StartError`]; nothing is left running then.
@@ -110,9 +111,7 @@ impl NodeBuilder {
             .unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
 
         if options.cookies.is_empty() {
-            crate::log::warn!(target: LOG, "no cookie was given: using the public development cookie, on loopback only");
-            let public = Cookie::new(DEVELOPMENT_COOKIE).map_err(|error| StartError::Node(error.into()))?;
-            options.cookies.push(public);
+            options.cookies.push(user_cookie()?);
         }
 
         if let Some(cluster) = self.cluster {
@@ -120,7 +119,6 @@ impl NodeBuilder {
         }
 
         options.membership = self.membership;
-        options.handover = self.handover;
         options.weight = self.weight;
         options.labels = self.labels;
         options.max_protocol = self.max_protocol.unwrap_or(options.max_protocol);
@@ -150,6 +148,15 @@ impl NodeBuilder {
 
         Ok(options)
     }
+}
+
+fn user_cookie() -> Result<Cookie, StartError> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|error| StartError::NoRandomness(io::Error::other(error.to_string())))?;
+
+    // One small file is read, so this needs no blocking task.
+    let secret = UserSecret::Cookie.read_or_create(random);
+    Cookie::new(secret).map_err(|error| StartError::Node(error.into()))
 }
 
 /// tokio rounds a quota of 1.5 processors down to one worker. A program that asks for `current_thread` knows its limit.

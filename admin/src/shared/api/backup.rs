@@ -56,8 +56,7 @@ pub struct PauseRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<String>,
     pub origin: Vec<u8>,
-    /// Whether the node can export stored events.
-    #[serde(default)]
+    /// Always set: the program of the previous release moves no stored events otherwise.
     pub events: bool,
 }
 
@@ -79,8 +78,6 @@ pub struct ExportRow {
     pub records: Vec<RecordRow>,
     #[serde(default)]
     pub unreadable: Vec<String>,
-    /// Empty in an export of format 1.
-    #[serde(default)]
     pub digest: String,
     pub next: Option<String>,
 }
@@ -108,12 +105,10 @@ pub struct EraseBody {
 #[derive(Debug, Deserialize, Serialize)]
 pub struct ArchiveRow {
     pub kinds: Vec<String>,
-    /// The store's identity, once all nodes speak protocol 6.
+    /// The store's identity.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
-    /// Present once all members speak protocol 7.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub settings: Option<OperatorSettings>,
+    pub settings: OperatorSettings,
 }
 
 /// An event of a snapshot's stream. Only a stream that ends with `End` is complete.

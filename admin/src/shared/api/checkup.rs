@@ -29,18 +29,17 @@ pub struct Report {
     pub health: Health,
     pub members: Vec<MemberRow>,
     pub hubs: Vec<HubReport>,
-    /// `None` if the node's release lacks `/v1/checkup`.
-    pub checkup: Option<CheckupRow>,
+    pub checkup: CheckupRow,
     /// The lower and upper bound on how far the node's clock is ahead of the asker's, in milliseconds.
     pub ahead_ms: Option<[i64; 2]>,
 }
 
-/// One hub, as one node sees it. Older releases lack the optional parts.
+/// One hub, as one node sees it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct HubReport {
     pub row: HubRow,
-    pub settings: Option<SettingsRow>,
-    pub steering: Option<SteeringRow>,
+    pub settings: SettingsRow,
+    pub steering: SteeringRow,
 }
 
 /// A node's report on itself. Times are milliseconds since 1970, and counts begin with the node's start.
@@ -115,8 +114,6 @@ pub struct HubCheckupRow {
     pub oldest_unsent_ms: u64,
     pub parked_messages: u64,
     pub maintenance: Option<Reason>,
-    /// The nodes because of which durable children get no rows, and park no message.
-    pub rows_held_by: Vec<String>,
     pub symptoms: Vec<Symptom>,
     /// This node's calls of the last seconds, by kind.
     pub calls: BTreeMap<String, RecentCalls>,

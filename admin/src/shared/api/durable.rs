@@ -56,8 +56,7 @@ pub struct StoredRow {
 /// An activity or an ask, as in [`PendingInfo`].
 #[derive(Debug, Deserialize, Serialize)]
 pub struct PendingRow {
-    /// `None` from a node of an earlier release.
-    pub id: Option<String>,
+    pub id: String,
     pub name: String,
     pub key: Option<String>,
     pub asked: Option<ChildId>,
@@ -72,7 +71,7 @@ impl From<PendingInfo> for PendingRow {
     fn from(info: PendingInfo) -> Self {
         let PendingInfo { id, name, key, asked, stage, attempts, since_ms, error, is_cancelled, .. } = info;
         Self {
-            id: Some(id),
+            id,
             name,
             key,
             asked,
@@ -129,8 +128,8 @@ impl RecordRow {
 pub struct ImportedRow {
     pub written: usize,
     pub kept: Vec<String>,
-    /// The kept children that differ from the export. `None` from a node of an earlier release.
-    pub differing: Option<Vec<String>>,
+    /// The kept children that differ from the export.
+    pub differing: Vec<String>,
 }
 
 impl From<Imported> for ImportedRow {
@@ -139,7 +138,7 @@ impl From<Imported> for ImportedRow {
         Self {
             written: imported.written,
             kept: names(&imported.kept),
-            differing: Some(names(&imported.differing)),
+            differing: names(&imported.differing),
         }
     }
 }

@@ -239,7 +239,6 @@ pub enum ObstacleRow {
         takeover_ms: Option<u64>,
     },
     Paused,
-    Held,
     Occupied {
         node: String,
     },

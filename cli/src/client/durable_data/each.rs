@@ -128,7 +128,7 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
                 return Ok(());
             }
             (true, _) => {
-                let hint = format!("mend the causes, and {again}; a failed or rolled-back call needs a new key");
+                let hint = format!("mend the causes, and {again}; a rolled-back call needs a new key");
                 return Err(Failure::failed(counts).hint(hint));
             }
         }

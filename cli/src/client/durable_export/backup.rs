@@ -11,11 +11,11 @@ use tempfile::NamedTempFile;
 
 use super::format::{Ending, FORMAT, Line};
 use super::session::complete;
-use super::{Progress, Source, kinds, note, pull, report, spool, take_page};
+use super::{Progress, Source, note, pull, report, spool, take_page};
 use crate::api::backup::{ArchiveRow, SnapshotEvent};
 use crate::api::durable::RecordRow;
 use crate::args::HubArgs;
-use crate::client::{HubClient, none_if_unknown_route, resolve_hub};
+use crate::client::{HubClient, resolve_hub};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line, warn};
 use crate::overwrite::{self, FileKind};
@@ -128,20 +128,15 @@ fn print(args: &HubArgs) -> Outcome {
 /// Writes a backup to `file`, and returns the number of its children.
 fn copy(hub: &HubClient, file: &File, unwritable: &dyn Fn(io::Error) -> Failure) -> Outcome<(usize, Pulled)> {
     let unwritten = |failure: Failure| failure.with_context("no backup was written");
-    let store = none_if_unknown_route::<ArchiveRow>(hub.get("/archive")).map_err(unwritten)?;
-    let store = store.as_ref();
+    let store: &ArchiveRow = &hub.get("/archive").map_err(unwritten)?;
 
     let copied = match hub.client.stream(&format!("{}/snapshot", hub.path_prefix)) {
         Ok(stream) => write(hub, store, file, unwritable, |take| receive(BufReader::new(stream), take)),
-        // Listing the kinds warns of a node that overlooks some.
-        Err(failure) if ["no_snapshot", "unknown_route"].contains(&failure.code()) => kinds(hub).and_then(|_| {
-            complete(back_up(hub, |kinds| async move {
-                let (children, pulled) =
-                    write(hub, store, file, unwritable, |take| pull(hub, &kinds, Source::Rows, take))?;
-                let digest = pulled.digest;
-                Ok(((children, pulled), digest))
-            }))
-        }),
+        Err(failure) if failure.code() == "no_snapshot" => complete(back_up(hub, |kinds| async move {
+            let (children, pulled) = write(hub, store, file, unwritable, |take| pull(hub, &kinds, Source::Rows, take))?;
+            let digest = pulled.digest;
+            Ok(((children, pulled), digest))
+        })),
         Err(failure) => Err(failure),
     };
 
@@ -155,7 +150,7 @@ fn copy(hub: &HubClient, file: &File, unwritable: &dyn Fn(io::Error) -> Failure)
 /// Replaces the content of `file` by the records that `source` gives.
 fn write(
     hub: &HubClient,
-    store: Option<&ArchiveRow>,
+    store: &ArchiveRow,
     mut file: &File,
     unwritable: &dyn Fn(io::Error) -> Failure,
     source: impl FnOnce(Take<'_>) -> Outcome<Pulled>,
@@ -180,14 +175,13 @@ fn write(
         write(Line::Record { kind: kind.to_owned(), id: row.id, record: row.record })
     })?;
 
-    // Programs of protocol 6 refuse the last two fields. While one is a member, the node gives no settings.
-    let settings = store.and_then(|row| row.settings.as_ref());
+    let has_settings = store.settings != OperatorSettings::default();
     write(Line::End(Ending {
         records,
         backup_of: Some(hub.name.clone()),
-        store: store.and_then(|row| row.store.clone()),
-        omitted: settings.map(|_| pulled.unreadable).filter(|count| *count > 0),
-        settings: settings.filter(|it| **it != OperatorSettings::default()).map(|it| json!(it)),
+        store: store.store.clone(),
+        omitted: (pulled.unreadable > 0).then_some(pulled.unreadable),
+        settings: has_settings.then(|| json!(store.settings)),
     }))?;
 
     file.flush().map_err(unwritable)?;

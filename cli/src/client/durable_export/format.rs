@@ -1,11 +1,10 @@
 //! The format of an export of durable children.
 //!
 //! An export is JSON lines: `{"durable_export":2}`, then `{"kind":…,"id":…,"record":…}` for each child, and last
-//! `{"records":COUNT}`. The last line shows that the export is whole. That of a backup also has `"backup_of":HUB`, and
-//! `"store":IDENTITY` once all nodes speak protocol 6. From protocol 7 it has `"omitted":COUNT` if children could not be
-//! read, and `"settings"` if an operator has made any.
+//! `{"records":COUNT}`. The last line shows that the export is whole. That of a backup also has `"backup_of":HUB` and
+//! `"store":IDENTITY`, `"omitted":COUNT` if children could not be read, and `"settings"` if an operator has made any.
 //!
-//! In format 2 a child with rows has one line or more. Format 1 has no such children.
+//! In format 2 a child with rows has one line or more. Format 1 has no such children, and is only read.
 
 use std::io::{BufRead, BufReader, Read};
 

@@ -27,7 +27,7 @@ pub(super) use self::moving::{move_store, refuse_empty_store};
 pub(super) use self::restore::restore;
 use self::target::{BATCH_TIME, Importer, Mode, Target};
 use super::http::encode_segment;
-use super::{HubClient, none_if_unknown_route, resolve_hub};
+use super::{HubClient, resolve_hub};
 use crate::api::backup::{ExportRow, RetireBody, RetiredRow};
 use crate::api::durable::{KindsRow, RecordRow};
 use crate::args::HubArgs;
@@ -38,25 +38,16 @@ use crate::output::{is_closed, is_json, line, print_error, warn};
 
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
-/// The kinds in the hub's store and on its nodes. `None` from a node of an earlier release.
-fn stored_kinds(hub: &HubClient) -> Outcome<Option<Vec<String>>> {
-    Ok(none_if_unknown_route::<KindsRow>(hub.get("/archive"))?.map(|row| row.kinds))
-}
-
-/// Like [`stored_kinds`], but an earlier release gives its own kinds, with a warning.
-fn kinds(hub: &HubClient) -> Outcome<Vec<String>> {
-    if let Some(kinds) = stored_kinds(hub)? {
-        return Ok(kinds);
-    }
-    warn("this node has an earlier release, which overlooks the stored kinds that it does not have");
-    super::durable::kinds(hub)
+/// The kinds in the hub's store and on its nodes.
+fn stored_kinds(hub: &HubClient) -> Outcome<Vec<String>> {
+    Ok(hub.get::<KindsRow>("/archive")?.kinds)
 }
 
 pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
     let hub = resolve_hub(args)?;
     let mut shards = 0;
     let mut after = None;
-    let is_unknown = erase && stored_kinds(&hub)?.is_some_and(|kinds| kinds.iter().all(|it| it != kind));
+    let is_unknown = erase && stored_kinds(&hub)?.iter().all(|it| it != kind);
     loop {
         let body = RetireBody { erase, after };
         let row: RetiredRow = hub.post(&format!("/retire/{}", encode_segment(kind)), &body, BATCH_TIME)?;
@@ -93,7 +84,7 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
 /// The node's own kinds, with a warning of the others. An import would stop halfway at a kind that its hub lacks.
 fn exported_kinds(hub: &HubClient) -> Outcome<Vec<String>> {
     let own = super::durable::kinds(hub)?;
-    for kind in stored_kinds(hub)?.unwrap_or_default().iter().filter(|kind| !own.contains(kind)) {
+    for kind in stored_kinds(hub)?.iter().filter(|kind| !own.contains(kind)) {
         warn(format_args!(
             "the export omits the kind `{kind}`, which this node lacks; name that kind to export it"
         ));
@@ -106,13 +97,11 @@ pub(super) fn export(hub: &HubClient, kind: Option<&str>) -> Outcome {
     let kinds = kind.map_or_else(|| exported_kinds(hub), |kind| Ok(vec![kind.to_owned()]))?;
     let print = |entry: Line| serde_json::to_string(&entry).map(line).map_err(Failure::failed);
 
-    // A node of an earlier release has only the route for format 1, and no rows.
-    let is_earlier = maintenance::reason(hub).is_err_and(|failure| failure.code() == "unknown_route");
-    print(Line::Begin { durable_export: if is_earlier { 1 } else { FORMAT } })?;
+    print(Line::Begin { durable_export: FORMAT })?;
 
     let mut records = 0;
     let mut progress = Progress::new("exported");
-    let copied = pull(hub, &kinds, if is_earlier { Source::Plain } else { Source::Rows }, |kind, row| {
+    let copied = pull(hub, &kinds, Source::Rows, |kind, row| {
         progress.add(kind, &row);
         records += 1;
         print(Line::Record { kind: kind.to_owned(), id: row.id, record: row.record })?;
@@ -150,7 +139,6 @@ fn take_page(
 /// The content of exported records.
 #[derive(Clone, Copy)]
 enum Source {
-    Plain,
     Rows,
     RowsAndEvents,
 }
@@ -162,16 +150,15 @@ fn pull(
     source: Source,
     mut take: impl FnMut(&str, RecordRow) -> Outcome,
 ) -> Outcome<Pulled> {
-    let (route, option) = match source {
-        Source::Plain => ("durable", "records=true&"),
-        Source::Rows => ("archive", ""),
-        Source::RowsAndEvents => ("archive", "events=true&"),
+    let option = match source {
+        Source::Rows => "",
+        Source::RowsAndEvents => "events=true&",
     };
     let mut pulled = Pulled::default();
     for kind in kinds {
         let mut query = Some(String::new());
         while let Some(after) = query {
-            let page: ExportRow = hub.get(&format!("/{route}/{}?{option}{after}", encode_segment(kind)))?;
+            let page: ExportRow = hub.get(&format!("/archive/{}?{option}{after}", encode_segment(kind)))?;
             query =
                 take_page(&mut pulled, kind, page, &mut take)?.map(|next| format!("after={}", encode_segment(&next)));
         }

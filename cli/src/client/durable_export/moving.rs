@@ -18,7 +18,7 @@ use super::{Source, note, pull, report};
 use crate::api::backup::VersionsRow;
 use crate::args::{HubArgs, NewStore};
 use crate::client::http::encode_segment;
-use crate::client::{HubClient, durable, none_if_unknown_route, resolve_hub};
+use crate::client::{HubClient, durable, resolve_hub};
 use crate::failure::{Failure, Outcome};
 
 struct Moving<'a> {
@@ -36,8 +36,8 @@ struct Opened<'a> {
 }
 
 impl Children<Failure> for Opened<'_> {
-    async fn kinds(&self) -> Outcome<Option<Vec<String>>> {
-        wait(self.runtime, self.archive.kinds()).map(Some)
+    async fn kinds(&self) -> Outcome<Vec<String>> {
+        wait(self.runtime, self.archive.kinds())
     }
 
     async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Outcome<VersionPage> {
@@ -67,7 +67,9 @@ impl<'a> Mover<Failure> for Moving<'a> {
     }
 
     async fn finish_attempts(&self) -> Outcome {
-        none_if_unknown_route(self.hub.post::<Value>("/maintenance/finish-attempts", &json!({}), BATCH_TIME)).map(drop)
+        self.hub
+            .post::<Value>("/maintenance/finish-attempts", &json!({}), BATCH_TIME)
+            .map(drop)
     }
 
     async fn open(&self, pause: &Pause) -> Outcome<Opened<'a>> {
@@ -141,10 +143,8 @@ pub(crate) fn refuse_empty_store(hub: &HubClient) -> Outcome {
     }
 
     for kind in &kinds {
-        // A node of an earlier release cannot show the store's children.
-        let page =
-            none_if_unknown_route::<VersionsRow>(hub.get(&format!("/archive/{}/versions", encode_segment(kind))))?;
-        has_children |= page.is_none_or(|page| !page.ids.is_empty() || page.next.is_some());
+        let page: VersionsRow = hub.get(&format!("/archive/{}/versions", encode_segment(kind)))?;
+        has_children |= !page.ids.is_empty() || page.next.is_some();
     }
 
     if has_children {

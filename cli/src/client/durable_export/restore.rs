@@ -13,13 +13,12 @@ use super::maintenance::reason;
 use super::preview::Preview;
 use super::session::complete;
 use super::target::{BATCH_TIME, Importer, Mode, Target};
-use super::{is_regular, kinds, open, open_file, read, report, spool};
+use super::{is_regular, open, open_file, read, report, spool};
 use crate::api::backup::{ArchiveRow, Reason};
 use crate::args::DurableRestore;
-use crate::client::{HubClient, none_if_unknown_route, resolve_hub};
+use crate::client::{HubClient, resolve_hub};
 use crate::failure::{Failure, Outcome};
 use crate::input;
-use crate::output::warn;
 
 /// Copies a pipe to a file while it is read, since a backup is read twice.
 struct Tee<'a>(Box<dyn Read>, &'a File);
@@ -38,8 +37,6 @@ struct Backup<'a> {
     options: &'a DurableRestore,
     file: File,
     settings: Option<OperatorSettings>,
-    /// Whether the hub takes settings.
-    is_upgraded: bool,
 }
 
 impl Restorer<Failure> for Backup<'_> {
@@ -52,10 +49,8 @@ impl Restorer<Failure> for Backup<'_> {
 
     async fn adopt_store(&self) -> Outcome {
         self.hub.post::<Value>("/adopt-store", &json!({}), BATCH_TIME)?;
-        match &self.settings {
-            Some(settings) if self.is_upgraded => drop(self.hub.post::<Value>("/archive", settings, BATCH_TIME)?),
-            Some(_) => warn("older nodes cannot restore the backup's settings: repeat `durable limit` and `keep-keys`"),
-            None => {}
+        if let Some(settings) = &self.settings {
+            self.hub.post::<Value>("/archive", settings, BATCH_TIME)?;
         }
 
         Ok(())
@@ -89,16 +84,9 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     let untouched = |failure: Failure| failure.with_context("nothing was restored");
     let (file, ending, preview) = check_backup(&hub, path, any_kind).map_err(untouched)?;
 
-    let archive = none_if_unknown_route::<ArchiveRow>(hub.get("/archive"))?;
+    let archive: ArchiveRow = hub.get("/archive")?;
     let before = reason(&hub)?;
-    let is_own = archive
-        .as_ref()
-        .is_some_and(|row| row.store.is_some() && row.store == ending.store);
-
-    let is_upgraded = archive.is_some_and(|row| row.settings.is_some());
-    if hold && !is_upgraded {
-        return Err(untouched(Failure::failed("--hold needs protocol 7 on all nodes").hint("upgrade the nodes")));
-    }
+    let is_own = archive.store.is_some() && archive.store == ending.store;
 
     refuse_mistake(options, &ending, before).map_err(untouched)?;
     let settings = settings_in(&ending).map_err(|failure| untouched(failure.with_context("the backup's last line")))?;
@@ -115,7 +103,7 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     let restore = Restore::new((!may_replace).then_some(remedy), any_kind, hold);
 
     // A refusal now spares the callers a pause.
-    complete(restore.require_empty(&hub, &kinds(&hub)?)).map_err(untouched)?;
+    complete(restore.require_empty(&hub, &archive.kinds)).map_err(untouched)?;
     if is_own {
         preview.warn_of_revivals();
     } else if !hold {
@@ -123,7 +111,7 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     }
 
     // The backup's own store has later settings.
-    let backup = Backup { hub: &hub, options, file, settings: settings.filter(|_| !is_own), is_upgraded };
+    let backup = Backup { hub: &hub, options, file, settings: settings.filter(|_| !is_own) };
     let (written, erased) = complete(restore.run(&hub, &backup))?;
     let mut text = format!("{written} restored, {erased} erased");
     if hold {

@@ -54,7 +54,7 @@ impl CommandError for Failure {
 }
 
 impl Children<Failure> for HubClient {
-    async fn kinds(&self) -> Outcome<Option<Vec<String>>> {
+    async fn kinds(&self) -> Outcome<Vec<String>> {
         stored_kinds(self)
     }
 
@@ -94,7 +94,7 @@ impl Session<Failure> for HubClient {
 
     async fn begin(&self, purpose: Maintenance) -> Outcome<Held> {
         let row: PauseRow = self.post("/maintenance", &BeginBody { purpose: purpose.into() }, 2 * BATCH_TIME)?;
-        Ok(Held::new(row.token, row.kinds, row.retired, row.origin.into(), row.events))
+        Ok(Held::new(row.token, row.kinds, row.retired, row.origin.into()))
     }
 
     async fn hold(&self, token: u64, reason: Maintenance) -> Outcome {

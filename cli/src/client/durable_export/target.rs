@@ -46,13 +46,13 @@ impl Target<'_> {
     fn import(self, kind: &str, batch: &RecordsRow, mode: Mode, any_kind: bool) -> Outcome<ImportedRow> {
         let replace = mode == Mode::Replace;
         let path = encode_segment(kind);
-        // A node of an earlier release refuses this option, even if it is false.
-        let option = if any_kind { "any_kind=true&" } else { "" };
         match self {
             Self::Hub(hub) if mode == Mode::Check => hub
-                .post::<Value>(&format!("/archive/{path}/check?{option}"), batch, BATCH_TIME)
+                .post::<Value>(&format!("/archive/{path}/check?any_kind={any_kind}"), batch, BATCH_TIME)
                 .map(|_| ImportedRow::default()),
-            Self::Hub(hub) => hub.post(&format!("/durable/{path}?{option}replace={replace}"), batch, BATCH_TIME),
+            Self::Hub(hub) => {
+                hub.post(&format!("/durable/{path}?any_kind={any_kind}&replace={replace}"), batch, BATCH_TIME)
+            }
             Self::Store(runtime, archive) => {
                 let record = |row: &RecordRow| Some((row.id.parse().ok()?, row.bytes()?.into()));
                 let records = batch.records.iter().map(record).collect::<Option<Vec<_>>>();
@@ -116,9 +116,7 @@ impl<'a> Importer<'a> {
             .import(&self.kind, &std::mem::take(&mut self.batch), self.mode, self.any_kind)?;
         self.bytes = 0;
 
-        // A node of an earlier release does not compare records.
-        let differing = done.differing.as_ref().unwrap_or(&done.kept);
-        self.tally.answered(&self.kind, done.written, done.kept.len(), differing);
+        self.tally.answered(&self.kind, done.written, done.kept.len(), &done.differing);
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ fn a_file_that_is_no_text_is_explained() {
 
 #[test]
 fn a_snapshot_that_breaks_off_is_no_backup() {
-    let page = r#"{"page":{"kind":"k","page":{"records":[{"id":"a","record":""}],"next":null}}}"#;
+    let page = r#"{"page":{"kind":"k","page":{"records":[{"id":"a","record":""}],"digest":"","next":null}}}"#;
     let stream = format!(":\n\ndata: {page}\n\ndata: \"end\"");
     for len in 0..=stream.len() {
         let received = super::backup::receive(&stream.as_bytes()[..len], &mut |_, _| Ok(()));

@@ -1,20 +1,23 @@
 //! Messages as JSON lines: `{"id":1,"message":…}` to the program, and `{"id":1,"reply":…}` back, in any order.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use driver::{ChildError, Responder};
 use process_hub_core::config::limits;
 use process_hub_tcp::kinds::AnyJson;
 use serde_json::{Map, Value};
-use tokio::io::AsyncWriteExt;
-use tokio::net::unix::pipe;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 
 /// The longest line with a reply, in bytes.
 pub(super) const MAX_REPLY_BYTES: usize = limits::PAYLOAD + 64;
 /// How many bytes of messages may wait for the program to read them.
 const MAX_UNREAD_BYTES: usize = 16 << 20;
+/// A program that reads nothing for this long counts as hanging. Waiting for it would hold up its child's stop.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How many messages may wait for a reply. They can pile up, because a cast is tracked like a call here, and a program
 /// need not answer it.
 const MAX_UNANSWERED: usize = 16_384;
@@ -24,6 +27,7 @@ const MAX_UNANSWERED: usize = 16_384;
 pub(super) struct Calls {
     state: Mutex<State>,
     queued: Notify,
+    progress: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -32,6 +36,15 @@ struct State {
     unanswered: BTreeMap<u64, Responder<AnyJson>>,
     /// Queued message lines that `write_queued_messages` has not yet begun to write to the program.
     unread: Vec<u8>,
+    /// How many bytes `write_queued_messages` has taken, and has yet to write.
+    writing: usize,
+    is_stalled: bool,
+}
+
+impl State {
+    fn is_full(&self) -> bool {
+        self.unread.len() + self.writing >= MAX_UNREAD_BYTES
+    }
 }
 
 impl Calls {
@@ -39,11 +52,38 @@ impl Calls {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Waits until the queue has room, or the program hangs. The mailbox fills meanwhile, which slows its senders down.
+    pub(super) async fn await_room(&self) {
+        loop {
+            let progress = self.progress.notified();
+            if !self.must_wait() {
+                return;
+            }
+
+            if tokio::time::timeout(STALL_TIMEOUT, progress).await.is_err() {
+                self.state().is_stalled = true;
+            }
+        }
+    }
+
+    fn must_wait(&self) -> bool {
+        let state = self.state();
+        state.is_full() && !state.is_stalled
+    }
+
+    /// Notes that this many bytes of the present write remain.
+    fn note_progress(&self, writing: usize) {
+        let mut state = self.state();
+        state.writing = writing;
+        state.is_stalled = false;
+        self.progress.notify_waiters();
+    }
+
     /// Queues a message for the program.
     pub(super) fn send(&self, message: &Value, responder: Responder<AnyJson>) {
         let mut state = self.state();
-        if state.unread.len() >= MAX_UNREAD_BYTES {
-            return responder.fail(ChildError::new("the program does not read its standard input fast enough"));
+        if state.is_full() {
+            return responder.fail(ChildError::new("the program does not read its standard input"));
         }
 
         if state.unanswered.len() >= MAX_UNANSWERED
@@ -60,15 +100,18 @@ impl Calls {
     }
 
     /// Writes the queued messages to the program, for as long as this is polled.
-    pub(super) async fn write_queued_messages(&self, mut input: pipe::Sender) {
+    pub(super) async fn write_queued_messages(&self, mut input: impl AsyncWrite + Unpin) {
         loop {
             let (lines, last_id) = {
                 let mut state = self.state();
+                state.writing = state.unread.len();
                 (std::mem::take(&mut state.unread), state.last_id)
             };
             if lines.is_empty() {
                 self.queued.notified().await;
-            } else if input.write_all(&lines).await.is_err() {
+            } else if self.write(&mut input, &lines).await.is_err() {
+                self.note_progress(0);
+
                 // Fail only the calls in this write, one per line. The program may still answer earlier ones.
                 let count = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
                 for id in last_id + 1 - count..=last_id {
@@ -76,6 +119,19 @@ impl Calls {
                 }
             }
         }
+    }
+
+    async fn write(&self, input: &mut (impl AsyncWrite + Unpin), mut lines: &[u8]) -> io::Result<()> {
+        while !lines.is_empty() {
+            let written = input.write(lines).await?;
+            if written == 0 {
+                return Err(io::ErrorKind::WriteZero.into());
+            }
+
+            lines = &lines[written..];
+            self.note_progress(lines.len());
+        }
+        Ok(())
     }
 
     /// If a line of the program's output is the reply to a pending call, passes it to the caller; otherwise returns
@@ -102,6 +158,9 @@ impl Calls {
         for call in std::mem::take(&mut state.unanswered).into_values() {
             call.fail(ChildError::new(why));
         }
+
+        drop(state);
+        self.note_progress(0);
     }
 }
 
@@ -127,6 +186,7 @@ fn leading_id(line: &[u8]) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use tokio::io::AsyncReadExt;
 
     use super::*;
 
@@ -137,6 +197,25 @@ mod tests {
         let deep = format!(r#"{{"id":1,"reply":{}"#, "[".repeat(100_000));
         for line in ["", "text", "[1,2]", r#"{"id":1}"#, r#"{"id":"1","reply":2}"#, r#"{"id":-1,"reply":2}"#, &deep] {
             assert_eq!(parse(line.as_bytes()), None);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_message_waits_for_a_slow_program_but_not_for_one_that_hangs() {
+        for (pause, finds_room) in [(STALL_TIMEOUT / 2, true), (STALL_TIMEOUT * 2, false)] {
+            let calls = Calls::default();
+            calls.state().unread = vec![b' '; MAX_UNREAD_BYTES + 10_000];
+
+            let (input, mut program) = tokio::io::duplex(1_000);
+            let read = async {
+                while program.read(&mut [0; 1_000]).await.is_ok() {
+                    tokio::time::sleep(pause).await;
+                }
+            };
+            tokio::select! {
+                () = calls.await_room() => assert_eq!(!calls.state().is_full(), finds_room),
+                _ = async { tokio::join!(calls.write_queued_messages(input), read) } => panic!("the program has ended"),
+            }
         }
     }
 

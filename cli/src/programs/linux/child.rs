@@ -83,7 +83,7 @@ impl Child for Program {
         let id = ctx.id().clone();
         Layer::of(&hub).vitals().allow_slow_starts(Self::KIND);
 
-        if delay.is_some() && ctx.now() < not_before {
+        if delay.is_some() && Layer::of(&hub).now() < not_before {
             tracing::info!(hub = %hub.id(), %id, seconds = waited.as_secs(), "the program backs off before its restart");
             back_off(&hub, &id, not_before).await;
         }
@@ -92,7 +92,7 @@ impl Child for Program {
         if rule.is_none() && ctx.start_cause() == StartCause::New {
             let has_files = await_files(&hub, &id, &name, &program).await;
             if !has_files {
-                not_before = ctx.now() + backoff::FIRST_DELAY;
+                not_before = Layer::of(&hub).now() + backoff::FIRST_DELAY;
             }
         }
 
@@ -114,7 +114,10 @@ impl Child for Program {
     async fn handle(&mut self, AnyJson(message): AnyJson, ctx: &mut Context<Self>) -> AnyJson {
         let responder = ctx.reply_later();
         match &self.calls {
-            Some(calls) => calls.send(&message, responder),
+            Some(calls) => {
+                calls.await_room().await;
+                calls.send(&message, responder);
+            }
             None => responder.fail(ChildError::new("the program takes no messages: set its `messages` to `lines`")),
         }
         AnyJson(Value::Null)
@@ -150,7 +153,7 @@ impl Program {
         ctx.spawn_helper(task, |this, (ran, outcome), ctx| {
             this.shared
                 .backoff()
-                .record_exit(ctx.now(), ctx.id(), this.last_restart_delay, ran);
+                .record_exit(Layer::of(ctx.hub()).now(), ctx.id(), this.last_restart_delay, ran);
 
             match outcome {
                 Ok(()) => ctx.stop(),

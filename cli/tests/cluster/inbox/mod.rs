@@ -5,7 +5,7 @@ mod postgres;
 
 use crate::backup::{alone, fails, reaches};
 use crate::metrics::Metrics;
-use crate::support::process::{Node, assert_prints, client, eventually_prints};
+use crate::support::process::{assert_prints, client, eventually_prints};
 use crate::support::{until, when};
 
 /// Both have `{"add":3}` for the tally `c`, and a parked `{"add":4}`. The store also has a message that fits no tally.
@@ -87,22 +87,6 @@ fn an_old_store_parks_its_binary_ids_and_refuses_new_ones() {
         .execute_batch(&client(&node, &["durable", "inbox", "--sql"]).1)
         .unwrap();
     assert_prints(&node, &["durable", "inbox", "--sql"], "needs no repair");
-}
-
-#[test]
-fn no_application_can_send_beside_protocol_5() {
-    let dir = tempfile::tempdir().unwrap();
-    let store = crate::backup::url(dir.path(), "store.db");
-    let node = Node::start("n1", &["--store", &store, "--set", "first_start=true", "--max-protocol", "5"]);
-    node.ready();
-
-    let send = "INSERT INTO process_hub_send VALUES ('demo', 'tally', 'c', NULL, '1')";
-    let error = rusqlite::Connection::open(dir.path().join("store.db"))
-        .unwrap()
-        .execute_batch(send)
-        .unwrap_err();
-    assert!(error.to_string().contains("no such table"), "{error}");
-    assert_prints(&node, &["durable", "inbox"], "the inbox is empty");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::{StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::{Steer, Steered};
-use process_hub_tcp::{DEVELOPMENT_COOKIE, kinds};
+use process_hub_tcp::kinds;
 use serde::{Deserialize, Serialize};
 
 use self::node::Embedded;
@@ -90,7 +90,8 @@ fn answer(counters: &mut BTreeMap<u64, Counter>, effect: Effect) -> Option<Input
             (sequence, ChildEvent::Replied { call: call?, reply })
         }
         Effect::TakeState { sequence, attempt, .. } => {
-            (sequence, ChildEvent::state(attempt, counters[&sequence].save().map_err(text), Vec::new()))
+            let state = counters[&sequence].save().map_err(text);
+            (sequence, ChildEvent::State { attempt, state, queued: Vec::new() })
         }
         Effect::GiveState { sequence, state, .. } if decode_state(&state) == Ok(UNLUCKY) => {
             (sequence, ChildEvent::StateTaken { result: Err("not my state".into()) })
@@ -98,6 +99,7 @@ fn answer(counters: &mut BTreeMap<u64, Counter>, effect: Effect) -> Option<Input
         Effect::GiveState { sequence, state, .. } => {
             (sequence, ChildEvent::StateTaken { result: counters.get_mut(&sequence)?.load(&state).map_err(text) })
         }
+        Effect::BeginServing { sequence, .. } => (sequence, ChildEvent::ServingBegun { result: Ok(()) }),
         Effect::Stop { sequence, .. } => {
             counters.remove(&sequence);
             (sequence, ChildEvent::Exited { reason: ExitReason::Shutdown })
@@ -232,7 +234,6 @@ fn the_manual_shows_this_code_and_these_bytes() {
             .map_or(block, |(_, after_imports)| after_imports);
         assert!(code.contains(items), "{items}");
     }
-    assert!(page.contains(DEVELOPMENT_COOKIE));
 
     fn row<T: Serialize + serde::de::DeserializeOwned>(value: &T) -> [Bytes; 2] {
         [encode_bincode(value, 100).unwrap(), encode(value).unwrap()]

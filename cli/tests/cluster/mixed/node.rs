@@ -13,7 +13,6 @@ use process_hub_core::id::{Boot, RequestId};
 use process_hub_core::links::{Links, Socket};
 use process_hub_core::wire::{Cookie, HandshakeConfig};
 use process_hub_core::{Node, Time};
-use process_hub_tcp::DEVELOPMENT_COOKIE;
 
 use crate::support::WAIT_TIMEOUT;
 
@@ -50,7 +49,7 @@ fn drive(
     mut children: impl FnMut(Effect) -> Option<Input>,
 ) {
     let addr = config.advertise.clone();
-    let cookie = Cookie::new(DEVELOPMENT_COOKIE).unwrap();
+    let cookie = Cookie::new(crate::support::user_cookie()).unwrap();
     let began = Instant::now();
     let mut node = Node::new(config, Boot(1), 1).unwrap();
     let mut links = Links::new(HandshakeConfig::new(node.member().clone(), addr, "default", &cookie).unwrap(), [1; 32]);

@@ -54,6 +54,7 @@ fn latencies(node: &Node, work: impl FnOnce()) -> String {
                 let began = Instant::now();
                 let mut answer = agent
                     .post(&url)
+                    .header("authorization", crate::support::http::bearer())
                     .header("content-type", "application/json")
                     .send(r#"{"add":1}"#)
                     .unwrap();

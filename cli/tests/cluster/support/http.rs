@@ -1,7 +1,9 @@
 //! A minimal HTTP client for the admin API.
 
+use std::sync::LazyLock;
 use std::time::Duration;
 
+use process_hub_codec::user_secrets::UserSecret;
 use serde_json::{Value, json};
 use ureq::Agent;
 use ureq::http::Request;
@@ -12,24 +14,33 @@ pub(crate) type Answer = (u16, Value);
 /// The manual's page that must list every error code.
 const MANUAL: &str = include_str!("../../../../docs/reference/errors.md");
 
-/// The `Authorization` header sent to every node. Only nodes started with a token file check it.
-pub(crate) const BEARER: &str = "Bearer the-token-of-these-tests-which-is-long-enough";
-const HEADERS: [(&str, &str); 2] = [("content-type", "application/json"), ("authorization", BEARER)];
+const JSON: (&str, &str) = ("content-type", "application/json");
+
+/// The `Authorization` header with the default token of the tests' nodes.
+pub(crate) fn bearer() -> &'static str {
+    static BEARER: LazyLock<String> = LazyLock::new(|| format!("Bearer {}", super::user_secret(UserSecret::Token)));
+    &BEARER
+}
 
 /// Sends one request with a JSON body, or without a body if `body` is null.
 pub(crate) fn ask(method: &str, url: &str, body: &Value) -> Answer {
     let text = if body.is_null() { None } else { Some(body.to_string()) };
-    raw(method, url, &HEADERS, text.as_deref())
+    with_token(method, url, &[JSON], text.as_deref())
 }
 
 /// Sends one request with a JSON body and the given timeout.
 pub(crate) fn ask_within(timeout: Duration, method: &str, url: &str, body: &Value) -> Answer {
-    send(timeout, method, url, &HEADERS, Some(&body.to_string()))
+    send(timeout, method, url, &[JSON, ("authorization", bearer())], Some(&body.to_string()))
 }
 
 /// Sends one request with the given headers and body, unchanged.
 pub(crate) fn raw(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Answer {
     send(super::WAIT_TIMEOUT, method, url, headers, body)
+}
+
+/// Like [`raw`], but adds the default token.
+pub(crate) fn with_token(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&str>) -> Answer {
+    raw(method, url, &[headers, &[("authorization", bearer())]].concat(), body)
 }
 
 /// Fetches `url` as plain text.
@@ -38,7 +49,7 @@ pub(crate) fn raw(method: &str, url: &str, headers: &[(&str, &str)], body: Optio
 /// If the request fails or the response is not `text/plain`.
 pub(crate) fn text(url: &str) -> String {
     let agent: Agent = Agent::config_builder().proxy(None).build().into();
-    let mut answer = agent.get(url).header("authorization", BEARER).call().unwrap();
+    let mut answer = agent.get(url).header("authorization", bearer()).call().unwrap();
     let kind = answer.headers()["content-type"].to_str().unwrap().to_owned();
     assert!(kind.starts_with("text/plain"), "{kind}");
     answer.body_mut().read_to_string().unwrap()

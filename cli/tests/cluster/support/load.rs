@@ -91,6 +91,7 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
         let sent = agents[at]
             .1
             .post(&url)
+            .header("authorization", super::http::bearer())
             .header("content-type", "application/json")
             .send(r#"{"add":1}"#);
         took.push(began.elapsed());

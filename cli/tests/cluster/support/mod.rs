@@ -20,8 +20,12 @@ pub(crate) mod script;
 pub(crate) mod service;
 
 use std::fmt::Debug;
+use std::fs::File;
+use std::io::Read;
 use std::thread;
 use std::time::{Duration, Instant};
+
+use process_hub_codec::user_secrets::UserSecret;
 
 /// The deadline of every wait. Only a failing test reaches it, so it suits a slow and busy machine. To show that a node
 /// does not wait for one of its timeouts, set that timeout far beyond this one.
@@ -31,6 +35,31 @@ pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 #[allow(dead_code, reason = "only the slower test programs use it")]
 pub(crate) fn has_time_limits() -> bool {
     std::env::var("TIME_LIMITS").is_ok_and(|value| value == "1")
+}
+
+/// The default cookie of the tests' nodes.
+#[allow(dead_code, reason = "each test program uses a part")]
+pub(crate) fn user_cookie() -> String {
+    user_secret(UserSecret::Cookie)
+}
+
+/// The path of a file with the public cookie, which is the default of the previous release.
+#[allow(dead_code, reason = "each test program uses a part")]
+pub(crate) fn public_cookie() -> &'static str {
+    const PATH: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/public-cookie");
+
+    // Nodes of other tests may be reading the file, so replace it whole.
+    let file = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    std::fs::write(&file, process_hub_tcp::DEVELOPMENT_COOKIE).unwrap();
+    file.persist(PATH).unwrap();
+    PATH
+}
+
+/// Makes the secret if no node has yet.
+fn user_secret(secret: UserSecret) -> String {
+    let mut random = [0; 32];
+    File::open("/dev/urandom").unwrap().read_exact(&mut random).unwrap();
+    secret.read_or_create(random)
 }
 
 /// Polls `look` until it returns `Ok`.

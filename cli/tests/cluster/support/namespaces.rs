@@ -21,7 +21,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tempfile::NamedTempFile;
 
 use super::certificates::Certificates;
-use super::http::BEARER;
+use super::http::bearer;
 use super::links::{Links, join};
 use super::network::pump;
 use super::process::Node;
@@ -106,7 +106,7 @@ impl Namespaces {
             }
         };
         let mut secret = NamedTempFile::new().unwrap();
-        writeln!(secret, "{}", BEARER.strip_prefix("Bearer ").unwrap()).unwrap();
+        writeln!(secret, "{}", bearer().strip_prefix("Bearer ").unwrap()).unwrap();
 
         let hosts = names.iter().map(|_| Namespace::new().unwrap()).collect();
         let addrs = (0..names.len()).map(|at| format!("{}:7401", host(0, at))).collect();

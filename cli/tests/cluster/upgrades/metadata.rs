@@ -1,4 +1,4 @@
-//! Changes of metadata before, during and after an upgrade to protocol 7.
+//! Changes of metadata before and after an upgrade.
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -7,8 +7,7 @@ use super::{Release, USUAL};
 use crate::support::cluster::{CHILDREN, agreed, meet, start_counters};
 use crate::support::process::{Node, run};
 
-/// Changes a new child through the command line and the API, checks every node, and stops the child. No changed
-/// metadata is left that could hinder a rollback.
+/// Changes a new child through the command line and the API, checks every node, and stops the child.
 pub(super) fn changes(nodes: &[&Node]) {
     let child = json!({"id": "tagged", "kind": "counter", "args": 0, "metadata": {"tag": "red", "trial": "yes"}});
     assert_eq!(nodes[0].post(CHILDREN, &json!({"children": [child]})).1["status"], "ok");
@@ -28,21 +27,15 @@ pub(super) fn changes(nodes: &[&Node]) {
 }
 
 #[test]
-fn a_change_needs_the_upgrade_and_is_then_saved_and_exported() {
+fn a_change_beside_the_previous_release_is_saved_and_exported() {
     let dir = tempfile::tempdir().unwrap();
     let flags = ["--data-dir", dir.path().to_str().unwrap(), "--set", "recovery_grace=0s"];
     let n1 = USUAL.start("n1", &flags);
-    let n2 = Release::Protocol(6).start("n2", &["--join", &n1.listen]);
+    let n2 = Release::Previous.start("n2", &["--join", &n1.listen]);
     meet(&[&n1, &n2]);
     start_counters(&n1, "c", 2);
-    let change = || n1.post(&format!("{CHILDREN}/c1/metadata"), &json!({"set": {"tag": "green"}}));
-    let (status, refusal) = change();
-    assert!(status == 409 && refusal["error"]["message"].as_str().unwrap().ends_with("n2"), "{refusal}");
-
-    let n2 = n2.restart_by(USUAL.program().0, &["--join", &n1.listen]);
-    meet(&[&n1, &n2]);
     agreed(&[&n1, &n2], 2);
-    assert_eq!(change().0, 200);
+    assert_eq!(n1.post(&format!("{CHILDREN}/c1/metadata"), &json!({"set": {"tag": "green"}})).0, 200);
     changes(&[&n1, &n2]);
     for node in [n2, n1] {
         node.signal(Signal::TERM);

@@ -1,11 +1,10 @@
 //! Tests changing the release, the settings and a child's argument type node by node, and rolling those changes back.
 //!
-//! `.ci/run upgrades` builds the older programs and sets these variables:
+//! `.ci/run upgrades` builds the previous release and sets these variables:
 //!
-//! - `PROGRAM_WITH_PROTOCOL_N`: the last release with protocol version N. Default: the current build, limited with
-//!   `--max-protocol`.
-//! - `UPGRADE_STEPS`: `all` rolls out every change, and `last` leaves out the releases before the last one. A number
-//!   takes that many of all the changes. Default: only the first, the new release.
+//! - `OLD_PROGRAM`: the program of the commit in `.ci/previous-release`. Default: the current build.
+//! - `UPGRADE_STEPS`: `all` rolls out every change, and a number takes that many. Default: only the first, the new
+//!   release.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -17,7 +16,7 @@ use process_hub_core::wire::{PREFIX, PROTOCOL, VERSIONS};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, start_counters};
+use crate::support::cluster::{CHILDREN, add, agreed, cluster, cluster_with, meet, start_counters};
 use crate::support::load::Load;
 use crate::support::process::{Node, PROGRAM, run};
 use crate::support::{service, until, when};
@@ -27,21 +26,19 @@ mod metadata;
 
 const COUNT: usize = 60;
 const CALLS_A_SECOND: u32 = 200;
-const OLDEST: u16 = *VERSIONS.start();
-const PREVIOUS: u16 = PROTOCOL - 1;
+/// The protocol version of the previous release. It is this build's own until a message changes.
+const PREVIOUS: u16 = *VERSIONS.start();
 
 /// The smallest shift of this build's protocol versions that leaves none in common with the original ones.
-const SHIFT: u16 = PROTOCOL - OLDEST + 1;
+const SHIFT: u16 = PROTOCOL - PREVIOUS + 1;
 
 /// The program that the nodes run.
 #[derive(Clone, Copy, Debug)]
 enum Release {
-    /// The last release with the previous protocol.
+    /// The previous release.
     Previous,
-    /// The last release with the oldest protocol that this build speaks.
-    Oldest,
-    /// The last release with this protocol version.
-    Protocol(u16),
+    /// The current build, limited to the protocol of the previous release.
+    Held,
     /// The current build, with these flags.
     This(&'static str),
     /// The given release (1 or 2) of the user's program in `support::service`.
@@ -51,12 +48,11 @@ enum Release {
 impl Release {
     fn program(self) -> (Command, String) {
         match self {
-            Release::Previous => Release::Protocol(PREVIOUS).program(),
-            Release::Oldest => Release::Protocol(OLDEST).program(),
-            Release::Protocol(version) => match std::env::var_os(format!("PROGRAM_WITH_PROTOCOL_{version}")) {
+            Release::Previous => match std::env::var_os("OLD_PROGRAM") {
                 Some(program) => (Command::new(program), String::new()),
-                None => (Command::new(PROGRAM), format!("--max-protocol {version}")),
+                None => Release::Held.program(),
             },
+            Release::Held => (Command::new(PROGRAM), format!("--max-protocol {PREVIOUS}")),
             Release::This(flags) => (Command::new(PROGRAM), flags.to_owned()),
             Release::Service(release) => (service::command(release), String::new()),
         }
@@ -64,8 +60,13 @@ impl Release {
 
     fn start(self, name: &str, flags: &[&str]) -> Node {
         let (command, own) = self.program();
-        Node::start_by(command, name, &[flags, &own.split_whitespace().collect::<Vec<_>>()].concat())
+        Node::start_by(command, name, &[flags, &cookie_flags(), &own.split_whitespace().collect::<Vec<_>>()].concat())
     }
+}
+
+/// The upgrade step from a release whose default cookie is public.
+fn cookie_flags() -> [&'static str; 2] {
+    ["--cookie-file", crate::support::public_cookie()]
 }
 
 /// A change that is rolled out to all nodes, and a check that it has taken effect.
@@ -73,53 +74,17 @@ type Step = (&'static str, Release, fn(&[&Node]));
 
 const USUAL: Release = Release::This("");
 
-/// The steps to and from the last release in `.ci/previous-release`. That release has this build's protocol until a
-/// message changes.
-const LAST_RELEASE: &[Step] = &[
-    ("the new release", USUAL, |nodes| {
-        speak(nodes, PROTOCOL);
+/// The steps from and to the previous release.
+const RELEASES: &[Step] = &[
+    ("the new release, with the way back open", Release::Held, |nodes| {
+        speak(nodes, PREVIOUS);
         metadata::changes(nodes);
     }),
-    ("back to protocol 9", Release::Protocol(9), |nodes| {
-        speak(nodes, 9);
+    ("back to the previous release", Release::Previous, |nodes| {
+        speak(nodes, PREVIOUS);
         metadata::changes(nodes);
     }),
-    ("the new release, limited to protocol 9", Release::This("--max-protocol 9"), |nodes| {
-        speak(nodes, 9);
-        metadata::changes(nodes);
-    }),
-    ("back from the release limited to protocol 9", Release::Protocol(9), |nodes| speak(nodes, 9)),
-    ("from protocol 9 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-];
-
-/// The steps to and from each earlier release.
-const EARLIER_RELEASES: &[Step] = &[
-    ("back to protocol 8", Release::Protocol(8), |nodes| speak(nodes, 8)),
-    ("the new release, limited to protocol 8", Release::This("--max-protocol 8"), |nodes| {
-        speak(nodes, 8);
-        metadata::changes(nodes);
-    }),
-    ("back from the release limited to protocol 8", Release::Protocol(8), |nodes| speak(nodes, 8)),
-    ("from protocol 8 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to protocol 7", Release::Protocol(7), |nodes| speak(nodes, 7)),
-    ("the new release, limited to protocol 7", Release::This("--max-protocol 7"), |nodes| {
-        speak(nodes, 7);
-        metadata::changes(nodes);
-    }),
-    ("back from the release limited to protocol 7", Release::Protocol(7), |nodes| speak(nodes, 7)),
-    ("from protocol 7 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to protocol 6", Release::Protocol(6), |nodes| speak(nodes, 6)),
-    ("the new release, limited to protocol 6", Release::This("--max-protocol 6"), |nodes| speak(nodes, 6)),
-    ("back from the limited release", Release::Protocol(6), |nodes| speak(nodes, 6)),
-    ("from protocol 6 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to protocol 5", Release::Protocol(5), |nodes| speak(nodes, 5)),
-    ("from protocol 5 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to protocol 4", Release::Protocol(4), |_| {}),
-    ("from protocol 4 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to protocol 3", Release::Protocol(3), |_| {}),
-    ("from protocol 3 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to the oldest release", Release::Oldest, |_| {}),
-    ("from the oldest to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
 ];
 
 /// The steps that change a setting or a type.
@@ -149,13 +114,12 @@ const SETTINGS_AND_TYPES: &[Step] = &[
 
 /// The steps that `UPGRADE_STEPS` selects.
 fn steps() -> Vec<Step> {
-    let all = [LAST_RELEASE, EARLIER_RELEASES, SETTINGS_AND_TYPES].concat();
+    let all = [RELEASES, SETTINGS_AND_TYPES].concat();
     match std::env::var("UPGRADE_STEPS").as_deref().unwrap_or("1") {
         "all" => all,
-        "last" => [LAST_RELEASE, SETTINGS_AND_TYPES].concat(),
         count => match count.parse() {
             Ok(count) => all[..count].to_vec(),
-            Err(_) => panic!("UPGRADE_STEPS must be `all`, `last` or a number"),
+            Err(_) => panic!("UPGRADE_STEPS must be `all` or a number"),
         },
     }
 }
@@ -220,7 +184,7 @@ fn changes_roll_out_and_back_under_load() {
             let (command, own) = release.program();
             let usual = flags(dir.path(), &node.name, &join);
             let all: Vec<&str> = usual.iter().map(String::as_str).chain(own.split_whitespace()).collect();
-            let node = node.restart_by(command, &all);
+            let node = node.restart_by(command, &[&all[..], &cookie_flags()].concat());
             until(&format!("{description}: {} is ready", node.name), || {
                 when(node.get("/v1/ready").0 == 200, node.get("/v1/ready"))
             });
@@ -236,13 +200,17 @@ fn changes_roll_out_and_back_under_load() {
 }
 
 #[test]
-fn node_limiting_the_protocol_is_reported() {
-    let [n1, n2] = cluster(["n1", "n2"]);
+fn the_protocol_of_each_member_is_reported() {
+    let [n1, n2] = cluster_with(["n1", "n2"], &cookie_flags());
     let n3 = Release::Previous.start("n3", &["--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
     let table = String::from_utf8(run(&["members", "--admin", &n2.admin]).stdout).unwrap();
     let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().next_back()).collect();
     assert_eq!(column.join(" "), format!("PROTOCOL {PROTOCOL} {PROTOCOL} {PREVIOUS}"));
+
+    if PREVIOUS == PROTOCOL {
+        return;
+    }
 
     n3.signal(Signal::TERM);
     n3.ended();
@@ -256,27 +224,29 @@ fn node_limiting_the_protocol_is_reported() {
             .collect();
         when(printed == [&newest, &held, &newest], format!("{printed:?}"))
     });
+}
 
-    let refused = run(&["node", "--name", "n4", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", "1"]);
+#[test]
+fn a_limit_below_the_previous_protocol_is_refused() {
+    let limit = (PREVIOUS - 1).to_string();
+    let refused = run(&["node", "--name", "n1", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", &limit]);
     let printed = String::from_utf8(refused.stderr).unwrap();
-    let versions = format!("protocol versions {OLDEST} to {PROTOCOL}");
-    assert!(refused.status.code() == Some(2) && printed.contains(&versions), "{printed}");
+    let names_version = printed.contains("protocol version") && printed.contains(&PREVIOUS.to_string());
+    assert!(refused.status.code() == Some(2) && names_version, "{printed}");
 }
 
 #[test]
-fn oldest_release_opens_current_files() {
-    reopen(Release::This("--max-protocol 2"), Release::Oldest);
+fn the_previous_release_opens_current_files() {
+    reopen(Release::Held, Release::Previous);
 }
 
 #[test]
-fn previous_releases_open_current_files() {
-    for version in 3..=PROTOCOL {
-        reopen(USUAL, Release::Protocol(version));
-    }
+fn this_release_opens_the_previous_files() {
+    reopen(Release::Previous, USUAL);
 }
 
-/// Checks that the release `reader` can restore a data directory and read a flight record (the file for `process-hub
-/// replay`) written by the release `writer`.
+/// Checks that the release `reader` can restore the data directory of the release `writer`, and that the current build
+/// reads the flight record (the file for `process-hub replay`).
 fn reopen(writer: Release, reader: Release) {
     let dir = tempfile::tempdir().unwrap();
     let [data, record] = ["data", "record"].map(|name| dir.path().join(name).display().to_string());
@@ -296,14 +266,14 @@ fn reopen(writer: Release, reader: Release) {
     agreed(&[&node], COUNT + 1);
     assert_eq!((specs(&node), add(&node, "full", 0)), (saved, -3));
 
-    // The current build must replay the record exactly. Another release may diverge, but must read every step.
-    let [now, before] = [USUAL, reader].map(|release| {
+    // The writer must replay the record exactly. Another release may diverge, but must read every step.
+    let [own, current] = [writer, USUAL].map(|release| {
         let output = release.program().0.args(["replay", &record, "--json"]).output().unwrap();
         serde_json::from_slice::<Value>(&output.stdout).unwrap()
     });
-    let count = |key: &str| before[key].as_u64().unwrap();
-    let read = count("replayed") + u64::from(before["equal"] == false) + count("not_replayed");
-    assert_eq!((&now["equal"], &now["replayed"]), (&json!(true), &json!(read)), "{before}");
+    let count = |key: &str| current[key].as_u64().unwrap();
+    let read = count("replayed") + u64::from(current["equal"] == false) + count("not_replayed");
+    assert_eq!((&own["equal"], &own["replayed"]), (&json!(true), &json!(read)), "{current}");
 }
 
 /// Forwards the first handshake frame, adding `by` to its protocol versions.
@@ -346,10 +316,8 @@ fn node_without_a_common_version_is_rejected() {
     let before = agreed(&[&n1, &n2], COUNT);
 
     let n3 = Node::start("n3", &["--join", &far_apart(&n1)]);
-    let newer = format!("{} to {}", OLDEST + SHIFT, PROTOCOL + SHIFT);
-    let older = format!("0 to {}", OLDEST - 1);
-    for (node, theirs) in [(&n1, newer), (&n3, older)] {
-        let words = format!("the other side speaks protocol versions {theirs}, this node {OLDEST} to {PROTOCOL}");
+    for (node, theirs) in [(&n1, PREVIOUS + SHIFT), (&n3, PREVIOUS - SHIFT)] {
+        let words = format!("the other side speaks protocol versions {theirs} to {}", theirs + SHIFT - 1);
         until(&words, || {
             when(node.log().iter().any(|line| line.contains("ERROR") && line.contains(&words)), node.log())
         });

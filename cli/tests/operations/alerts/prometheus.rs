@@ -49,7 +49,11 @@ impl Prometheus {
         let config = json!({
             "global": {"scrape_interval": "10s", "evaluation_interval": "10s"},
             "rule_files": [rules],
-            "scrape_configs": [{"job_name": "all", "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "5s"}]}],
+            "scrape_configs": [{
+                "job_name": "all",
+                "authorization": {"credentials": http::bearer().trim_start_matches("Bearer ")},
+                "file_sd_configs": [{"files": ["*.json"], "refresh_interval": "5s"}],
+            }],
         });
         fs::write(dir.path().join("prometheus.yml"), config.to_string()).unwrap();
 

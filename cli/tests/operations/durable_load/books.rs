@@ -72,7 +72,8 @@ impl Run {
             .build();
         let request = config
             .new_agent()
-            .get(format!("{}{TALLY}/t0/events", self.admins.read().unwrap()[node]));
+            .get(format!("{}{TALLY}/t0/events", self.admins.read().unwrap()[node]))
+            .header("authorization", crate::support::http::bearer());
         let response = after
             .iter()
             .fold(request, |request, id| request.header("last-event-id", *id))

@@ -3,7 +3,6 @@
 //! operations, and `DURABLE_FAULTS` is the number of faults.
 
 mod books;
-mod old_queues;
 mod upgrading;
 #[cfg(target_os = "linux")]
 mod waits;
@@ -97,7 +96,8 @@ impl Run {
 
     /// Repeats a request through random nodes until it is answered, so that the outcome of every operation is known.
     fn ask(&self, random: &mut ChaCha8Rng, path: &str, key: &str, message: &Value) -> i64 {
-        let headers = [("content-type", "application/json"), ("idempotency-key", key), ("authorization", http::BEARER)];
+        let headers =
+            [("content-type", "application/json"), ("idempotency-key", key), ("authorization", http::bearer())];
         let began = Instant::now();
         loop {
             let admin = self.admins.read().unwrap().choose(random).unwrap().clone();
@@ -225,6 +225,8 @@ impl Site for Proxies<'_> {
         let held = held.map(|version| format!("--max-protocol={version}"));
         let mut args = [args, &["--advertise", &door.addr]].concat();
         args.extend(held.as_deref());
+        // The upgrade step from a release whose default cookie is public.
+        args.extend(["--cookie-file", crate::support::public_cookie()]);
         args.extend(
             site.doors
                 .iter()
@@ -446,7 +448,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     );
 }
 
-/// The program to upgrade from. `.ci/run all_upgrades` names each earlier release that has durable children in turn.
+/// The program to upgrade from. `.ci/run upgrades` names the previous release.
 fn previous() -> String {
     std::env::var("OLD_PROGRAM").unwrap_or_else(|_| PROGRAM.to_owned())
 }

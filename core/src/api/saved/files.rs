@@ -24,7 +24,7 @@ const CHILDREN_MAGIC: &[u8; 8] = b"PHSAVED\0";
 const STATE_MAGIC: &[u8; 8] = b"PHSTATE\0";
 /// The versions of the file of children, and of the layout of a [`SavedPart`], which is independent of the wire
 /// protocol's. A new layout gets a new number and a new test fixture, and this module must still read the old ones.
-/// A part marks changed metadata itself, so that older releases still read a file without such metadata.
+/// A part marks changed metadata itself, so such metadata needs no version of its own.
 pub const CHILDREN_VERSION: [u8; 2] = [1, 4];
 /// The version of the state file. It need not change when data is added to `SavedState` itself.
 pub const STATE_VERSION: u8 = 1;

@@ -16,7 +16,6 @@ use crate::registry::{Key, ME, Registry};
 use crate::sabotage::InjectedDefect;
 use crate::spec::Role;
 use crate::time::Time;
-use crate::wire::version::INQUIRIES_SINCE;
 
 /// How many call numbers a shortcut gets at a time. The unused ones are skipped.
 const NUMBERS_PER_LOAN: u64 = 1 << 16;
@@ -52,7 +51,6 @@ impl Calls {
         }
 
         shortcut.max_sent = MAX_OPEN_CALLS.min(half / topology.peers.len());
-        shortcut.version = topology.protocol_with(&peer.node);
 
         let first = self.next_number + 1;
         shortcut.lent_numbers = first..first + NUMBERS_PER_LOAN;
@@ -85,7 +83,7 @@ impl Calls {
         }
 
         let cast_bytes = take(&mut shortcut.cast_bytes);
-        if cast_bytes > 0 && shortcut.version >= INQUIRIES_SINCE && topology.peers.of(peer).is_some() {
+        if cast_bytes > 0 && topology.peers.of(peer).is_some() {
             self.receipts.casts_arrived(now, peer, cast_bytes);
         }
 

@@ -34,7 +34,7 @@ use super::call::{wait_for_room, wire_trace};
 use super::callers::{CallOutcome, CallerHistory};
 use super::receipts::weight_of;
 use crate::config::limits;
-use crate::driver::{Packet, QueuedMessage, Reply, SendOptions};
+use crate::driver::{Packet, Queued, Reply, SendOptions};
 use crate::id::{Boot, ChildId, HubId, Kind, Member};
 use crate::protocol::{CallRef, CallTerms, Form, HubMessage, Message, Wait};
 use crate::request::{CallError, Target};
@@ -101,8 +101,6 @@ pub struct Shortcut<T> {
     core_calls_since_loan: usize,
     /// The limit of `sent`.
     max_sent: usize,
-    /// The protocol version that both nodes speak.
-    version: u16,
     sent: BTreeMap<u64, Box<OpenCall<T>>>,
     /// The continuation of the core's record of the peer's messages. `None` while the core may extend that record.
     caller_history: Option<CallerHistory>,
@@ -125,7 +123,6 @@ impl<T> Shortcut<T> {
             lent_numbers: 0..0,
             core_calls_since_loan: 0,
             max_sent: 0,
-            version: 0,
             sent: BTreeMap::new(),
             caller_history: None,
             delivered: BTreeSet::new(),
@@ -212,7 +209,7 @@ impl<T> Shortcut<T> {
             payload,
         };
 
-        if !send(self.packet(call.into_message(self.version))) {
+        if !send(self.packet(call.into_message())) {
             return Err(caller);
         }
 
@@ -246,7 +243,7 @@ impl<T> Shortcut<T> {
     pub fn receive(
         &mut self,
         Packet(message): &Packet,
-        deliver: impl FnOnce(&ChildId, u64, Option<&Kind>, QueuedMessage) -> bool,
+        deliver: impl FnOnce(&ChildId, u64, Option<&Kind>, Queued) -> bool,
     ) -> Option<Taken<T>> {
         let call = match message {
             Message::Hub { hub, body } if *hub == self.hub => match body {

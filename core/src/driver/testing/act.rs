@@ -3,13 +3,9 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use super::{Draw, Due, HostOf, Traffic, describe, hub, name};
+use super::{Draw, Due, Host, describe, hub, name};
 use crate::Time;
-use smol_str::SmolStr;
-
-use crate::driver::{
-    Belongings, ChildEvent, DialFailure, DropCause, ExitReason, Input, LinkEvent, Reply, Request, Trial,
-};
+use crate::driver::{Belongings, ChildEvent, DialFailure, DropCause, ExitReason, Input, LinkEvent, Request};
 use crate::id::{ChildId, Member};
 
 /// The maximum number of events in one run. The bounds that the host checks assume a short run.
@@ -35,7 +31,7 @@ impl Draw<'_> {
     ///
     /// # Panics
     /// When the node breaks an invariant.
-    pub fn act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> bool {
+    pub fn act(&mut self, host: &mut Host) -> bool {
         if !self.begin_act(MAX_ACTS) {
             return false;
         }
@@ -46,7 +42,7 @@ impl Draw<'_> {
         true
     }
 
-    pub(super) fn carry_out<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, act: Act, host: &mut HostOf<T, R>) {
+    pub(super) fn carry_out(&mut self, act: Act, host: &mut Host) {
         self.note(describe::act(host.now, host.node.member().node.clone(), act.clone()));
         match act {
             Act::Nothing => {}
@@ -66,18 +62,13 @@ impl Draw<'_> {
         }
     }
 
-    /// Draws a driver's report about a mailbox, belongings or a trial, which the node may not expect.
+    /// Draws a driver's report about a mailbox, belongings or a move, which the node may not expect.
     fn mail_input(&mut self) -> Input {
         let event = match self.below(5) {
             0 => return Input::Dropped { hub: hub(), id: self.child(), cause: DropCause::Ended, count: self.number() },
             1 => ChildEvent::Room { free: self.short() },
             2 => ChildEvent::SnapshotPending { attempt: self.short(), is_busy: self.below(2) == 0 },
-            4 => {
-                let reason = SmolStr::new_static("no");
-                let undecodable = Trial::Undecodable { reason: reason.clone() };
-                let cannot_serve = Trial::CannotServe { reason, state: self.raw(4).into(), belongings: None };
-                ChildEvent::StateTried { trial: self.one(&[Trial::Passed, Trial::Pending, undecodable, cannot_serve]) }
-            }
+            4 => ChildEvent::ServingBegun { result: if self.coin() { Ok(()) } else { Err("no".into()) } },
             _ => {
                 let belongings = Belongings { timers: self.raw(4).into(), ..Belongings::default() }.into();
                 ChildEvent::Belongings { attempt: self.short(), belongings }
@@ -87,7 +78,7 @@ impl Draw<'_> {
         Input::Child { hub: hub(), sequence: self.number(), event }
     }
 
-    fn any_act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> Act {
+    fn any_act(&mut self, host: &mut Host) -> Act {
         match self.below(20) {
             0 => Act::Step(Input::Tick),
             1..4 => Act::RunTo(host.node.next_timeout().unwrap_or(host.now).max(host.now)),
@@ -138,18 +129,20 @@ impl Draw<'_> {
         }
     }
 
-    pub(super) fn message_act<T, R>(&mut self, host: &HostOf<T, R>) -> Act {
+    pub(super) fn message_act(&mut self, host: &Host) -> Act {
         let message = self.packet(&host.config, host.node.member());
         Act::Step(Input::Message { from: self.draw_peer(host), message })
     }
 
     /// Takes one of the effects that await an answer.
-    pub(super) fn answer_act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> Act {
+    pub(super) fn answer_act(&mut self, host: &mut Host) -> Act {
         let which = self.below(host.due.len());
         let how = self.byte();
         let Some(due) = host.due.remove(which) else { return Act::Nothing };
         let child = match &due {
-            Due::Start(hub, at) | Due::Stop(hub, at) | Due::Give(hub, at) => host.child_of(hub, *at),
+            Due::Start(hub, at) | Due::Stop(hub, at) | Due::Give(hub, at) | Due::Begin(hub, at) => {
+                host.child_of(hub, *at)
+            }
             Due::State(hub, at, _) | Due::Call(hub, at, _) => host.child_of(hub, *at),
             Due::Alter(.., spec) => Some(spec.id.clone()),
             Due::Load(_) => None,
@@ -157,7 +150,7 @@ impl Draw<'_> {
         Act::Answer { due, how, child }
     }
 
-    pub(super) fn end_act<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Act {
+    pub(super) fn end_act(&mut self, host: &Host) -> Act {
         let reasons = [ExitReason::Normal, ExitReason::Shutdown, ExitReason::Killed, ExitReason::Error("no".into())];
         let which = self.byte();
         let reason = self.one(&reasons);
@@ -167,7 +160,7 @@ impl Draw<'_> {
 
     /// Draws a peer: usually a known member, sometimes an arbitrary one. Never the host's own name, which the handshake
     /// would reject.
-    fn draw_peer<T, R>(&mut self, host: &HostOf<T, R>) -> Member {
+    fn draw_peer(&mut self, host: &Host) -> Member {
         let me = &host.node.member().node;
         let known = host.node.members().into_iter().map(|info| info.member);
         let mut those: Vec<Member> = known.filter(|member| member.node != *me).collect();

@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// use process_hub_core::driver::testing::{Cluster, Draw, hub};
 ///
 /// let mut config = HubConfig::new(hub());
-/// (config.partition, config.migration) = ("majority:3".parse()?, Migration::hot_swap().with_handover());
+/// (config.partition, config.migration) = ("majority:3".parse()?, Migration::hot_swap());
 /// let bytes: Vec<u8> = (0..=255).cycle().step_by(7).take(500).collect();
 ///
 /// let (mut draw, mut cluster) = (Draw::new(&bytes), Cluster::new(config, 3));
@@ -151,6 +151,12 @@ impl Cluster {
                 self.add_to_story(draw, move || format!("The children on {node} now answer {pace}."));
                 self.network.with(at, |seat, _| seat.is_slow = is_slow);
             }
+            31 => {
+                let fails = !self.network.machines[at].host.fails_to_begin;
+                let outcome = if fails { "fail to begin serving" } else { "can begin to serve again" };
+                self.add_to_story(draw, move || format!("The children that move to {node} {outcome}."));
+                self.network.with(at, |seat, _| seat.host.fails_to_begin = fails);
+            }
             _ => {
                 let nodes = self.nodes;
                 let forges = self.forges;
@@ -192,7 +198,10 @@ impl Cluster {
     pub fn finish(&mut self) {
         self.network.heal();
         for at in self.network.running().collect::<Vec<_>>() {
-            self.network.with(at, |seat, _| seat.is_slow = false);
+            self.network.with(at, |seat, _| {
+                seat.is_slow = false;
+                seat.host.fails_to_begin = false;
+            });
         }
 
         let open = |cluster: &Self| cluster.hosts().map(Host::open_requests).sum::<usize>();

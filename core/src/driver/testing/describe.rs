@@ -155,6 +155,7 @@ fn answer(due: &Due, how: u8) -> &'static str {
         Due::Stop(..) => ("stops", "is killed"),
         Due::State(..) => ("returns its state", "fails to return its state"),
         Due::Give(..) => ("accepts a state", "refuses a state"),
+        Due::Begin(..) => ("begins to serve", "fails to begin serving"),
         Due::Call(..) => ("answers a call", "fails a call"),
         Due::Alter(..) => return "gets its altered spec",
         Due::Load(_) => return "reports its load",

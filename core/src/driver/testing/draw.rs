@@ -197,8 +197,8 @@ impl<'a> Draw<'a> {
         ]);
 
         config.migration = self.one(&[
-            Migration::cold_swap(),
-            Migration::hot_swap(),
+            Migration::cold_swap().without_handover(),
+            Migration::hot_swap().without_handover(),
             Migration::cold_swap().with_handover(),
             Migration::hot_swap().with_handover(),
             Migration::Autonomous,

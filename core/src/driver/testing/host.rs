@@ -24,6 +24,8 @@ use super::{Draw, Machine, Newest, Reached, Traffic, describe, hub, name};
 const MAX_EFFECTS_PER_STEP: usize = 1_000;
 /// An upper bound on the ticks that the node may request without time advancing.
 const MAX_TICKS_PER_INSTANT: usize = 500;
+/// A `how` for which [`Host::answer`] reports a failure.
+const FAILURE: u8 = 3;
 
 /// An effect whose answer the node awaits; see [`Host::answer`]. An instance is named by its hub and sequence number.
 #[derive(Clone, Debug)]
@@ -37,6 +39,8 @@ pub enum Due {
     State(HubId, u64, u32),
     /// [`Effect::GiveState`].
     Give(HubId, u64),
+    /// [`Effect::BeginServing`].
+    Begin(HubId, u64),
     /// [`Effect::Deliver`] of a call.
     Call(HubId, u64, CallKey),
     /// [`Effect::Alter`].
@@ -48,7 +52,11 @@ pub enum Due {
 impl Due {
     /// Whether [`Host::answer`] reports a failure for `how`.
     pub(super) fn fails(&self, how: u8) -> bool {
-        if matches!(self, Due::Stop(..)) { how % 2 == 1 } else { how % 4 == 3 }
+        if matches!(self, Due::Stop(..)) {
+            how % 2 == 1
+        } else {
+            how % 4 == FAILURE
+        }
     }
 }
 
@@ -62,20 +70,16 @@ impl Due {
 /// - each reply answers an open request (ANSWERED), and each message that is sent decodes to itself.
 ///
 /// Except for SIZE, the labels in parentheses are those of `simtests/README.md`.
-pub type Host = HostOf<Traffic, Reply>;
-
-/// A [`Host`] that keeps its traffic as `T` and its replies as `R`. Only the deprecated `testing` interface uses other
-/// types than `Host` does.
 #[derive(Debug)]
-pub struct HostOf<T, R> {
+pub struct Host {
     /// The node.
     pub node: Node,
     /// The node's current virtual time.
     pub now: Time,
     /// The node's outgoing messages, dials and hang-ups. The test drains this list.
-    pub traffic: Vec<T>,
+    pub traffic: Vec<Traffic>,
     /// The node's replies, by request id.
-    pub replies: BTreeMap<RequestId, R>,
+    pub replies: BTreeMap<RequestId, Reply>,
     /// The children whose starts the host never completes when it runs on a [`Network`](super::Network).
     pub hangs: BTreeSet<ChildId>,
     /// How many instances were abandoned because their hub closed, without having received an [`Effect::Stop`].
@@ -86,6 +90,8 @@ pub struct HostOf<T, R> {
     pub states: Vec<Bytes>,
     /// The hub's configuration, kept so that randomly drawn `Hello` messages can match it.
     pub(super) config: HubConfig,
+    /// Whether each instance fails to begin serving when the host runs on a network, as in an outage of a database.
+    pub(super) fails_to_begin: bool,
     fingerprint: Fingerprint,
     instances: Instances,
     open_requests: BTreeMap<RequestId, Vec<(ChildId, u64)>>,
@@ -105,7 +111,7 @@ fn version(spec: &ChildSpec) -> Option<u64> {
     Some(u64::from_le_bytes(spec.args.as_ref().try_into().ok()?))
 }
 
-impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
+impl Host {
     /// Creates the node `n1`, with drawn labels and join addresses, and opens the hub named [`hub`] with `config`.
     pub fn in_hub(config: HubConfig, draw: &mut Draw<'_>) -> Self {
         let mut node = NodeConfig::new(name("n1"), "n1");
@@ -163,6 +169,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             reached: Reached::default(),
             standbys_with_state: BTreeSet::new(),
             config: HubConfig::new(hub()),
+            fails_to_begin: false,
             newest,
         }
     }
@@ -218,8 +225,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     /// Submits a request to the node. Returns the key of the reply in `replies`.
-    pub fn ask(&mut self, request: impl Into<Request>) -> RequestId {
-        let request = request.into();
+    pub fn ask(&mut self, request: Request) -> RequestId {
         self.requests += 1;
 
         let id = RequestId(self.requests);
@@ -252,8 +258,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     /// Hands the node an input, carries out the effects, and checks the invariants.
-    pub fn step(&mut self, input: impl Into<Input>) {
-        let input = input.into();
+    pub fn step(&mut self, input: Input) {
         let mut effects = Effects::new();
         let may_shrink = Newest::can_shrink(&input);
         self.node.step(self.now, input, &mut effects);
@@ -277,8 +282,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         self.due.extend(self.instances.apply(&effect));
         match effect {
             Effect::Send { to, message, .. } => self.send(to, message),
-            Effect::Dial { addr } => self.traffic.extend(T::try_from(Traffic::Dial(addr)).ok()),
-            Effect::Hangup { member, .. } => self.traffic.extend(T::try_from(Traffic::Hangup(member)).ok()),
+            Effect::Dial { addr } => self.traffic.push(Traffic::Dial(addr)),
+            Effect::Hangup { member, .. } => self.traffic.push(Traffic::Hangup(member)),
             Effect::Start { hub, spec, pid, .. } => self.check_start(&hub, &spec, &pid),
             Effect::GiveState { state, .. } => self.states.push(state),
             Effect::Serve { hub, sequence, .. } => {
@@ -298,7 +303,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         let read = decode(&bytes).unwrap_or_else(|error| panic!("{error}: {message:?}"));
         assert_eq!(read, message.0, "a sent message must decode to itself");
         assert_ne!(to, *self.node.member(), "a node sends to itself");
-        self.traffic.extend(T::try_from(Traffic::Send(to, message)).ok());
+        self.traffic.push(Traffic::Send(to, message));
     }
 
     fn check_start(&self, hub: &HubId, spec: &ChildSpec, pid: &Pid) {
@@ -317,7 +322,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         if let Reply::Stop(Ok(_)) = reply {
             self.stopped.extend(stops.into_iter().map(|(_, version)| version));
         }
-        self.replies.extend(R::try_from(reply).ok().map(|reply| (id, reply)));
+        self.replies.insert(id, reply);
     }
 
     /// Answers a pending effect as a driver would. `how` selects the outcome: 0 is success, some other values are
@@ -370,6 +375,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             (Some(instance), ChildEvent::StateTaken { result: Ok(()) }) if !instance.serves => {
                 self.standbys_with_state.insert((hub.clone(), sequence));
             }
+            (Some(_), ChildEvent::ServingBegun { result: Err(_) }) => self.reached.failed_begins += 1,
             _ => {}
         }
 
@@ -429,7 +435,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     /// Lets time pass up to `now`, then handles the input.
-    pub(crate) fn step_at(&mut self, now: Time, input: Input) {
+    fn step_at(&mut self, now: Time, input: Input) {
         self.run_to(now);
         if !matches!(input, Input::Tick) {
             self.step(input);
@@ -437,7 +443,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     /// Answers all effects, except the starts of children in `hangs`. Then removes and returns the outgoing traffic.
-    pub(crate) fn settle(&mut self) -> Vec<T> {
+    fn settle(&mut self) -> Vec<Traffic> {
         while let Some(due) = self.due.pop_front() {
             let hangs = |key| {
                 self.instances
@@ -446,8 +452,10 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
                     .is_some_and(|instance| self.hangs.contains(&instance.id))
             };
 
-            if !matches!(&due, Due::Start(hub, sequence) if hangs((hub.clone(), *sequence))) {
-                self.answer(due, 0);
+            match &due {
+                Due::Start(hub, sequence) if hangs((hub.clone(), *sequence)) => {}
+                Due::Begin(..) if self.fails_to_begin => self.answer(due, FAILURE),
+                _ => self.answer(due, 0),
             }
         }
 

@@ -105,6 +105,12 @@ impl Instances {
                 return call.clone().map(|call| Due::Call(hub.clone(), *sequence, call));
             }
             Effect::Alter { hub, pid, spec } => return Some(Due::Alter(hub.clone(), pid.sequence, spec.clone())),
+            Effect::BeginServing { hub, id, sequence, .. } => {
+                let instance = self.instance(hub, id, *sequence);
+                let is_waiting = instance.up && (instance.frozen || !instance.serves);
+                assert!(is_waiting, "{id} is asked to begin serving: {instance:?}");
+                return Some(Due::Begin(hub.clone(), *sequence));
+            }
             Effect::Serve { hub, id, sequence, .. } => {
                 let instance = self.instance(hub, id, *sequence);
                 instance.frozen = false;
@@ -129,6 +135,9 @@ impl Instances {
                 (hub, sequence, ChildEvent::State { attempt, state, queued: Vec::new() })
             }
             (Due::Give(hub, sequence), result) => (hub, sequence, ChildEvent::StateTaken { result: result.map(drop) }),
+            (Due::Begin(hub, sequence), result) => {
+                (hub, sequence, ChildEvent::ServingBegun { result: result.map(drop) })
+            }
             (Due::Call(hub, sequence, call), reply) => (hub, sequence, ChildEvent::Replied { call, reply }),
             (Due::Alter(hub, sequence, spec), _) => (hub, sequence, ChildEvent::Altered { spec }),
             (Due::Load(_), _) => return None,

@@ -61,7 +61,7 @@ pub use cluster::Cluster;
 pub use draw::{Draw, hub, name};
 #[cfg(panic = "unwind")]
 pub use failure::{Failure, shrink};
-pub use host::{Due, Host, HostOf};
+pub use host::{Due, Host};
 #[cfg(feature = "internals")]
 pub use hub_step::Output;
 #[cfg(feature = "internals")]

@@ -11,6 +11,8 @@ pub struct Reached {
     pub instances: usize,
     /// The handovers that were completed: a standby has accepted its predecessor's state, and begun to serve.
     pub moved_states: usize,
+    /// How often a standby, or the frozen instance of an aborted move, has failed to begin serving.
+    pub failed_begins: usize,
     /// The calls whose caller got the child's reply.
     pub answered_calls: usize,
     /// How often a node has lost its quorum.
@@ -24,6 +26,7 @@ impl Add for Reached {
         Self {
             instances: self.instances + other.instances,
             moved_states: self.moved_states + other.moved_states,
+            failed_begins: self.failed_begins + other.failed_begins,
             answered_calls: self.answered_calls + other.answered_calls,
             lost_quorums: self.lost_quorums + other.lost_quorums,
         }
@@ -32,8 +35,11 @@ impl Add for Reached {
 
 impl fmt::Display for Reached {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { instances, moved_states, answered_calls, lost_quorums } = self;
-        write!(f, "instances started: {instances}, states moved: {moved_states}, ")?;
+        let Self { instances, moved_states, failed_begins, answered_calls, lost_quorums } = self;
+        write!(
+            f,
+            "instances started: {instances}, states moved: {moved_states}, failures to begin: {failed_begins}, "
+        )?;
         write!(f, "calls answered: {answered_calls}, quorums lost: {lost_quorums}")
     }
 }

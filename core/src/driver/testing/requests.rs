@@ -4,17 +4,17 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::driver::{Reply, Request, SendOptions};
+use crate::driver::{Request, SendOptions};
 use crate::metadata::MetadataChange;
 use crate::request::{OnFailure, StartOptions, StopOptions, Target};
 use crate::steering::{Change, Steer};
 
+use super::Host;
 use super::draw::{Draw, hub};
-use super::{HostOf, Traffic};
 
 impl Draw<'_> {
     /// Draws a start of one to three children. Each spec has unique arguments.
-    pub fn start_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &mut HostOf<T, R>) -> Request {
+    pub fn start_request(&mut self, host: &mut Host) -> Request {
         let mut children = vec![];
         for _ in 0..=self.below(3) {
             let version = host.next_version();
@@ -43,7 +43,7 @@ impl Draw<'_> {
 
     /// Draws any request except a start or a stop. Requests to leave are rare, because little can happen once the node
     /// has left.
-    pub fn any_other_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Request {
+    pub fn any_other_request(&mut self, host: &Host) -> Request {
         let hub = hub();
         let id = self.child();
         let payload = bytes::Bytes::from(self.raw(4));

@@ -79,7 +79,9 @@ fn settings_without_handover_leave_a_gap_in_the_history() {
     let site = site();
     let mut migrations = Migrations::default();
     migrations.note_complete_view(&site, &mut Work::default());
-    migrations.note_complete_view(&Site::settled(&[("partition", "majority:3")]), &mut Work::default());
+
+    let without_handover = Site::settled(&[("partition", "majority:3"), ("migration", "cold:handover=false")]);
+    migrations.note_complete_view(&without_handover, &mut Work::default());
     assert!(migrations.proof.last_complete_view().is_none() && !reaches_back(&migrations, &site, u64::MAX));
 
     migrations.note_complete_view(&site, &mut Work::default());

@@ -2,9 +2,7 @@
 
 use super::node::{Node, member};
 use super::*;
-use crate::peers::peer::Peer;
 use crate::protocol::Phase;
-use crate::wire::version::SAVED_BALLOTS_SINCE;
 
 /// A node whose disk holds its grant to `b`.
 fn with_disk() -> Node {
@@ -84,20 +82,6 @@ fn answer_reports_only_the_saved_ballot_and_lineage() {
     for reported in [(0, 0), (7, 2)] {
         let known = a.answer("b").known;
         assert_eq!((known.ballot, known.lineage), reported);
-        a.save();
-    }
-}
-
-#[test]
-fn older_protocol_gets_neither_grant_nor_mark_before_the_write() {
-    let mut a = with_disk();
-    a.mark();
-    a.peers.remove(&name("c"));
-    a.peers
-        .insert(Peer::new(member("c"), a.now).with_protocol(SAVED_BALLOTS_SINCE - 1));
-    for expected in [(false, 0), (true, a.view.epoch())] {
-        let answer = a.answer("c");
-        assert_eq!((answer.granted, answer.marked_epoch), expected);
         a.save();
     }
 }

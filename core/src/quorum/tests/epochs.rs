@@ -66,7 +66,7 @@ fn dropped_name_does_not_return_through_the_view() {
     a.learn_epoch(0, 3, &["a", "b"]);
     a.install(&["b", "c"]);
     assert_eq!(a.names(), ["a", "b"]);
-    assert!(!a.with(|quorum, _, topology| quorum.has_room_for(topology, &name("c"), 0)));
+    assert!(!a.quorum.has_room_for(&name("c"), 0));
 }
 
 #[test]

@@ -96,7 +96,7 @@ impl Node {
         self.peers = Peers::default();
 
         for (node, phase) in others {
-            let mut peer = Peer::new(member(node), self.now).with_protocol(PROTOCOL);
+            let mut peer = Peer::new(member(node), self.now);
             peer.advance_phase(*phase, false);
             peer.channel.skip_listing(Default::default(), ME);
             peer.channel
@@ -142,7 +142,7 @@ impl Node {
         self.sent();
         let prepared = self.with(|quorum, step, topology| quorum.prepare_answer(step.now, topology, &member(asker), 1));
         self.write();
-        self.with(|quorum, step, topology| quorum.send_answer(step, topology, &member(asker), prepared.unwrap()));
+        self.with(|quorum, step, _| quorum.send_answer(step, &member(asker), prepared.unwrap()));
         match self.sent()[..] {
             [(_, HubMessage::LeaseGrant { round: 1, granted, mark, standing, known })] => {
                 LeaseAnswer { round: 1, granted, marked_epoch: mark, standing, known }
@@ -173,7 +173,7 @@ impl Node {
 
     /// Adds a peer that is not in the view, or advances its phase.
     pub(super) fn meet(&mut self, node: &str, phase: Phase) {
-        let mut peer = Peer::new(member(node), self.now).with_protocol(PROTOCOL);
+        let mut peer = Peer::new(member(node), self.now);
         peer.advance_phase(phase, false);
         self.peers.remove(&name(node));
         self.peers.insert(peer);

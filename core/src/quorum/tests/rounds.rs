@@ -120,7 +120,7 @@ fn member_in_an_earlier_epoch_is_sent_the_names() {
 
     let meet = |epoch| {
         let theirs = Known { epoch, ..Known::default() };
-        a.with(|quorum, step, topology| quorum.check_quorum_epoch(step, topology, &member("b"), theirs))
+        a.with(|quorum, step, _| quorum.check_quorum_epoch(step, &member("b"), theirs))
     };
     assert_eq!([0, 1, 2].map(meet), [QuorumEpochOrder::Earlier, QuorumEpochOrder::Shared, QuorumEpochOrder::Later]);
     assert_eq!(a.sent(), [(member("b"), HubMessage::Memory(a.quorum.wire_memory(a.now)))]);

@@ -7,6 +7,29 @@
 {{- $name }}
 {{- end }}
 
+{{/* The cookie in base64. It is the same in all templates, and empty if an existing Secret cannot be looked up. */}}
+{{- define "process-hub.cookie" -}}
+{{- if not (hasKey .Values "renderedCookie") }}
+{{- $secret := .Values.existingSecret | default (include "process-hub.name" .) | toString }}
+{{- $cookie := dig "data" "cookie" "" (lookup "v1" "Secret" .Release.Namespace $secret) }}
+{{- if not (or $cookie .Values.existingSecret) }}
+{{- $cookie = randAlphaNum 48 | b64enc }}
+{{- end }}
+{{- $_ := set .Values "renderedCookie" $cookie }}
+{{- end }}
+{{- .Values.renderedCookie }}
+{{- end }}
+
+{{/*
+A hash that changes with the pods' files. More people can read pods than Secrets, so the cookie keeps them from testing
+guesses of the store's password. Without a cookie, the hash leaves the store's URL out.
+*/}}
+{{- define "process-hub.filesHash" -}}
+{{- $cookie := include "process-hub.cookie" . }}
+{{- $url := ternary .Values.store.url "" (ne $cookie "") }}
+{{- list .Values.config .Values.children $url $cookie | toJson | sha256sum }}
+{{- end }}
+
 {{- define "process-hub.selector" -}}
 app.kubernetes.io/name: {{ .Chart.Name }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}

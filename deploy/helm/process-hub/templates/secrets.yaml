@@ -8,7 +8,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "process-hub.labels" . | nindent 4 }}
 data:
-  cookie: {{ $kept.cookie | default (randAlphaNum 48 | b64enc) | quote }}
+  cookie: {{ include "process-hub.cookie" . | quote }}
   token: {{ $kept.token | default (randAlphaNum 48 | b64enc) | quote }}
 {{- end }}
 {{- if eq .Values.tls.source "generated" }}

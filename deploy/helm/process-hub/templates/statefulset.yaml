@@ -30,7 +30,7 @@ spec:
         {{- include "process-hub.selector" . | nindent 8 }}
         {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
       annotations:
-        process-hub/files: {{ list .Values.config .Values.children .Values.store.url | toJson | sha256sum | quote }}
+        process-hub/files: {{ include "process-hub.filesHash" . | quote }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
       terminationGracePeriodSeconds: {{ add .Values.leaveDelay .Values.leaveTimeout 10 }}

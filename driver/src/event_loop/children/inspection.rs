@@ -29,7 +29,8 @@ const FULL_FINDING_TTL: Duration = Duration::from_secs(120);
 
 const DROPPED_FINDING_TTL: Duration = Duration::from_secs(3_600);
 
-const HANDOVER_HINT: &str = "start all nodes with `NodeBuilder::run`, with `Migration::with_handover` in their configuration, or with --handover";
+const HANDOVER_HINT: &str =
+    "give all nodes a migration without `handover=false`; `process-hub settings` shows the one in effect";
 
 /// Kinds are keyed by their positions, so their number bounds these tables.
 #[derive(Debug, Default)]
@@ -166,8 +167,8 @@ impl HubInstances {
         if !names.is_empty() && self.hub.members().len() > 1 {
             let names = names.join(", ");
             let message = format!("the hub never calls `prepare_handover` of {names}, so each move loses a state");
-            // Finding `handover_unused` (warning): while children with `prepare_handover` run on several nodes without
-            //   [handover](../children/handover.md). Their moves count as lost states
+            // Finding `handover_unused` (warning): while children with `prepare_handover` run on several nodes, and
+            //   [handover](../children/handover.md) is turned off. Their moves count as lost states
             shared
                 .timing
                 .vitals
@@ -178,11 +179,13 @@ impl HubInstances {
     fn report_full_mailboxes(&mut self) {
         for (kind, id) in std::mem::take(&mut self.inspection.full_mailboxes) {
             let Some((kind, _)) = self.hub.shared().kinds.at(kind) else { continue };
-            let message = format!("the mailbox of {id} ({kind}) was full, which drops casts and refuses calls");
+            let message = format!(
+                "the mailbox of {id} ({kind}) was full, which refuses calls and drops the messages of `cast_or_drop`"
+            );
             let remedy = "`process-hub explain ID` shows whether the child hangs; if not, send less, send \
                           `with_backpressure`, or raise `mailbox_capacity`";
-            // Finding `mailbox_full` (warning): for two minutes after a full mailbox dropped a cast, or refused another
-            //   node's call
+            // Finding `mailbox_full` (warning): for two minutes after a full mailbox dropped a message of
+            //   `cast_or_drop`, or refused another node's call
             Layer::of(&self.hub).warn(FULL_FINDING_TTL, Symptom::new("mailbox_full", kind.as_str(), &message, remedy));
         }
     }

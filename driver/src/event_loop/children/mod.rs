@@ -12,7 +12,7 @@
 //! | `takeovers` | delays a start while a lost node may return |
 //! | `self_waits` | finds the waits of a callback that need its own end |
 //! | `snapshots` | reports the snapshots that take a while |
-//! | `room` | reports the room in a mailbox to the core |
+//! | `room` | reports the room in a mailbox to the core, and knows which instances cannot wait long for room |
 //! | `blocked` | remembers the instances that did not end when they were killed |
 //! | `inspection` | finds hanging callbacks, full mailboxes and unused handover callbacks |
 //! | `sabotage` | a deliberate bug, which a unit test must catch |
@@ -33,7 +33,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::driver::{ChildEvent, DropCause, QueuedMessage};
+use process_hub_core::driver::{ChildEvent, DropCause, Queued};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
@@ -49,6 +49,7 @@ use crate::event_loop::id_map::IdMap;
 use crate::event_loop::reporting::cut_off::{CutOff, Work};
 use crate::events::HubEvent;
 use crate::hooks::Dispatcher;
+use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
 use crate::instance::{Job, KILLED_EARLY};
 use crate::runtime::AnyRuntime;
@@ -77,6 +78,8 @@ struct HubInstances {
     /// The instances that have an open direct route.
     routed: IdMap<u64, ChildId>,
     room_waits: IdMap<u64, RoomWait>,
+    /// The instances that were asked to freeze or to stop, and whose callbacks therefore wait only briefly for room.
+    hurried: BTreeSet<CurrentInstance>,
     blocked: BlockedInstances,
     takeovers: Takeovers,
     inspection: inspection::Inspection,
@@ -134,13 +137,13 @@ pub(crate) struct Abandoned {
     /// The end to report to the core.
     pub(crate) event: ChildEvent,
     /// The messages that were left in the mailbox.
-    pub(crate) unhandled: Vec<QueuedMessage>,
+    pub(crate) unhandled: Vec<Queued>,
 }
 
 /// The contents of an instance that was killed at the deadline of a leave.
 pub(crate) struct Remains {
     pub(crate) sequence: u64,
-    pub(crate) unhandled: Vec<QueuedMessage>,
+    pub(crate) unhandled: Vec<Queued>,
 }
 
 /// How long before its stop deadline an instance is killed, so that its task has time to drop resources that the next
@@ -181,7 +184,7 @@ impl Instance {
 
     /// Empties the mailbox, and reports the casts that cannot go on. Before an instance serves, only its own `start`
     /// can have sent casts, and the next instance sends those again.
-    fn drain(&self, node: &Node, hub: &Hub, sequence: u64) -> Vec<QueuedMessage> {
+    fn drain(&self, node: &Node, hub: &Hub, sequence: u64) -> Vec<Queued> {
         let mut lost = 0;
         let queued = self.mailbox.drain(|| lost += 1);
         let (queued, cause, lost) = if self.has_served() {
@@ -250,6 +253,7 @@ impl Children {
             instances: IdMap::default(),
             routed: IdMap::default(),
             room_waits: IdMap::default(),
+            hurried: BTreeSet::new(),
             blocked: BlockedInstances::default(),
             takeovers: Takeovers::default(),
             inspection: inspection::Inspection::default(),
@@ -412,6 +416,7 @@ impl Children {
 
     /// Lets a standby or frozen instance run `begin_serving`.
     pub(crate) fn begin_serving(&mut self, hub: &HubId, sequence: u64, token: Token) {
+        self.unmark_hurried(hub, sequence);
         if let Some(instance) = self.instance(hub, sequence) {
             instance.has_begun = true;
             instance.aborted_attempt = instance.frozen_attempt.take();
@@ -548,7 +553,7 @@ impl Children {
         hub: &HubId,
         sequence: u64,
         event: &mut ChildEvent,
-    ) -> Option<Vec<QueuedMessage>> {
+    ) -> Option<Vec<Queued>> {
         let local = self.hubs.get_mut(hub)?;
         if matches!(event, ChildEvent::Altered { .. }) {
             return Some(Vec::new());
@@ -582,7 +587,7 @@ impl Children {
             ChildEvent::State { attempt, state, .. } => {
                 instance.is_snapshot_unreported = false;
                 let queued = instance.drain(node, &local.hub, sequence);
-                *event = ChildEvent::state(*attempt, state.clone(), queued);
+                *event = ChildEvent::State { attempt: *attempt, state: state.clone(), queued };
             }
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => {
                 return Some(self.remove(node, hub, sequence));
@@ -698,11 +703,12 @@ impl Children {
     }
 
     /// Forgets an instance that has ended, and returns the messages that it has left in its mailbox.
-    fn remove(&mut self, node: &Node, hub: &HubId, sequence: u64) -> Vec<QueuedMessage> {
+    fn remove(&mut self, node: &Node, hub: &HubId, sequence: u64) -> Vec<Queued> {
         let Some(local) = self.hubs.get_mut(hub) else { return Vec::new() };
         let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
         local.close_route(sequence);
         local.room_waits.remove(&sequence);
+        local.hurried.remove(&CurrentInstance::of(&instance.mailbox));
 
         let unhandled = instance.drain(node, &local.hub, sequence);
         #[cfg(test)]

@@ -1,10 +1,11 @@
-//! Reports the room in mailboxes for which the core keeps messages.
+//! Reports the room in mailboxes for which the core keeps messages, and knows which senders cannot wait long for room.
 
 use process_hub_core::driver::{ChildEvent, Input};
 use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::HubId;
 
 use super::Children;
+use crate::instance::current::CurrentInstance;
 
 impl Children {
     pub(crate) fn await_room(&mut self, hub: HubId, sequence: u64, is_half: bool) {
@@ -19,6 +20,27 @@ impl Children {
 
     pub(crate) fn check_room(&mut self, hub: HubId, sequence: u64) {
         self.room_checks.push_back((hub, sequence));
+    }
+
+    /// Notes that an instance must move or stop, and returns it as the sender of its callbacks' messages.
+    pub(crate) fn mark_hurried(&mut self, hub: &HubId, sequence: u64) -> Option<CurrentInstance> {
+        let local = self.hubs.get_mut(hub)?;
+        let sender = CurrentInstance::of(&local.instances.get(&sequence)?.mailbox);
+        local.hurried.insert(sender);
+        Some(sender)
+    }
+
+    /// Notes that an instance stays after all.
+    pub(super) fn unmark_hurried(&mut self, hub: &HubId, sequence: u64) {
+        if let Some(local) = self.hubs.get_mut(hub)
+            && let Some(instance) = local.instances.get(&sequence)
+        {
+            local.hurried.remove(&CurrentInstance::of(&instance.mailbox));
+        }
+    }
+
+    pub(crate) fn is_hurried(&self, sender: CurrentInstance) -> bool {
+        self.hubs.values().any(|local| local.hurried.contains(&sender))
     }
 
     /// The next report of room, which is true only if it is the core's next input.

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use process_hub_core::driver::QueuedMessage;
+use process_hub_core::driver::Queued;
 
 thread_local! {
     /// Turns on a deliberate bug, which the tests must catch: the driver freezes an instance for a handover but leaves
@@ -11,7 +11,7 @@ thread_local! {
 }
 
 /// The messages of an ended instance that the driver forwards.
-pub(super) fn apply_deliberate_bug(mut unhandled: Vec<QueuedMessage>) -> Vec<QueuedMessage> {
+pub(super) fn apply_deliberate_bug(mut unhandled: Vec<Queued>) -> Vec<Queued> {
     unhandled.retain(|message| message.call.is_some() || !OPEN_WHILE_FROZEN.get());
     unhandled
 }

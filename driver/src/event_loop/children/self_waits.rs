@@ -4,11 +4,10 @@
 use process_hub_core::Node;
 use process_hub_core::config::Redundancy;
 use process_hub_core::driver::Request;
-use process_hub_core::host::room::Usage;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::Target;
 
-use super::Children;
+use super::{Children, HubInstances};
 use crate::error::{CallError, SelfWait};
 use crate::event_loop::{Driver, LOG};
 use crate::instance::current::CurrentInstance;
@@ -153,8 +152,21 @@ impl Children {
             );
         }
 
-        // Only the sender itself could make room.
-        let Usage { queued, capacity } = instance.mailbox.usage(capacity);
-        (is_receiver && std::mem::take(&mut options.waits_for_room) && queued >= capacity).then_some(Err(refusal))
+        // Only the sender itself could make room, so the cast does not wait.
+        let must_fit = is_receiver && std::mem::take(&mut options.waits_for_room);
+        (must_fit && !self.hubs.get_mut(hub)?.reserve_place(sequence, capacity)).then_some(Err(refusal))
+    }
+}
+
+impl HubInstances {
+    /// Whether the instance's mailbox is certain to take the next message that the core delivers.
+    fn reserve_place(&mut self, sequence: u64, capacity: usize) -> bool {
+        // Otherwise another thread could take the place. The delivery opens the route again.
+        self.close_route(sequence);
+
+        let Some(instance) = self.instances.get(&sequence) else { return false };
+        let usage = instance.mailbox.usage(capacity);
+        let is_reserved = self.room_waits.get(&sequence).is_some_and(|wait| wait.reserves_rest(usage));
+        usage.queued < usage.capacity && !is_reserved
     }
 }

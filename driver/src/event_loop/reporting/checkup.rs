@@ -53,7 +53,6 @@ impl Driver {
             unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved_for),
             crowded: hub.crowded().map(|crowded| crowded.to_string()),
             many_forgotten: hub.many_forgotten(),
-            older_nodes: hub.older_nodes().cloned().collect(),
             protocols,
         }
     }

@@ -96,7 +96,7 @@ fn log(hub: &HubId, mismatch: &Mismatch) {
     crate::log::error!(
         target: LOG,
         %hub, %peer, settings = settings.join(" "),
-        "the nodes do not share this hub, and neither takes over the other's children: {}. One of them lacks a custom strategy, or speaks an older protocol version: restart it with the settings of the other",
+        "the nodes do not share this hub, and neither takes over the other's children: {}. One of them lacks a custom strategy: restart it with the settings of the other",
         mismatch.words()
     );
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent::{self, Exited, Replied, Started, State as Prepared, StateTaken};
-use process_hub_core::driver::QueuedMessage;
+use process_hub_core::driver::Queued;
 use process_hub_core::{ExitReason, StateUse, StopReason, Time};
 use serde::{Deserialize, Serialize};
 
@@ -45,7 +45,7 @@ impl Child for Sum {
 
     async fn start(behaviour: Behaviour, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         if behaviour == Behaviour::Ticking {
-            ctx.interval(Duration::from_millis(10), || 1);
+            ctx.run_every(Duration::from_millis(10), |sum, _| sum.total += 1);
         }
 
         if let Behaviour::Spawning(tasks) = behaviour {
@@ -164,12 +164,11 @@ async fn frozen_instances_return_queued_messages_in_order() {
     assert!(alone.reports.try_recv().is_err(), "it handles nothing");
 
     let queued = mailbox.drain(|| ());
-    let numbers =
-        |queued: &[QueuedMessage]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
+    let numbers = |queued: &[Queued]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
     assert_eq!(numbers(&queued), [2, 3]);
 
     // Abort the move: the instance resumes with a new fencing token, and can be frozen for another handover.
-    for QueuedMessage { call, payload, trace, .. } in queued {
+    for Queued { call, payload, trace, .. } in queued {
         mailbox
             .push(crate::instance::Envelope { payload, call, trace, shortcut: None }, 10)
             .unwrap()

@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::named::{Sends, Trail};
+use super::named::{NamedTimers, Sends, Trail};
 use crate::child::{Child, ChildError};
 use crate::instance::background::Event;
+use crate::unread;
 use crate::witness::Topic;
-use crate::{Context, State, codec};
+use crate::{Context, State, codec, moment};
 
 const MAX_TRAIL: usize = 8;
 
@@ -29,10 +30,9 @@ struct Packed {
     clock: u64,
     /// In the order of firing.
     pending: Vec<PackedTimer>,
-    /// The timers from `start` that have ended. A build of protocol 8 lists all names that it remembers.
+    /// The timers from `start` that have ended.
     #[serde(rename = "used")]
     ended: Vec<SmolStr>,
-    /// A build of protocol 8 ignores these. In `pending`, it would fire each once, and then pass its name on as ended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     intervals: Vec<(PackedTimer, Duration)>,
 }
@@ -43,6 +43,8 @@ pub(crate) struct CarriedTimer {
     at: Time,
     period: Option<Duration>,
     message: Bytes,
+    /// The shift of the moments in the message.
+    clock_offset: i64,
     /// Ends with the predecessor's clock.
     trail: Trail,
 }
@@ -57,11 +59,14 @@ pub(super) fn unfit(name: &str, error: &ChildError) -> ChildError {
     ChildError::new(format!("the message of its timer `{name}` cannot move: {error}"))
 }
 
-pub(crate) fn pack<C: Child>(ctx: &Context<C>) -> Result<Bytes, ChildError> {
-    let named = ctx.named_timers();
-    let Some(named) = named.filter(|it| !it.open.is_empty() || !it.from_start.is_empty()) else {
+/// Returns no bytes if there is nothing to say, unless `is_needed` is set.
+pub(crate) fn pack<C: Child>(ctx: &Context<C>, is_needed: bool) -> Result<Bytes, ChildError> {
+    let none = NamedTimers::default();
+    let named = ctx.named_timers().unwrap_or(&none);
+    if named.open.is_empty() && named.from_start.is_empty() && !is_needed {
         return Ok(Bytes::new());
-    };
+    }
+
     let mut timers = Vec::from_iter(&named.open);
     timers.sort_unstable_by_key(|(_, timer)| (timer.at, timer.number));
 
@@ -86,7 +91,7 @@ pub(crate) fn pack<C: Child>(ctx: &Context<C>) -> Result<Bytes, ChildError> {
     Ok(codec::encode_named(&packed, State::MAX_LEN)?)
 }
 
-/// The ended names come first, since a build of protocol 8 also lists its pending timers among them.
+/// The predecessor's timers by name. A timer that has ended has no value.
 pub(crate) fn decode(belongings: &Belongings) -> Result<Vec<(SmolStr, Option<CarriedTimer>)>, ChildError> {
     if belongings.timers.is_empty() {
         return Ok(Vec::new());
@@ -96,7 +101,7 @@ pub(crate) fn decode(belongings: &Belongings) -> Result<Vec<(SmolStr, Option<Car
     let carried = |(name, due, message, mut trail): PackedTimer, period| {
         trail.push((clock, due));
         let at = belongings.local_time(Time(due));
-        (name, Some(CarriedTimer { at, period, message, trail }))
+        (name, Some(CarriedTimer { at, period, message, clock_offset: belongings.clock_offset(), trail }))
     };
 
     let ended = ended.into_iter().map(|name| (name, None));
@@ -105,26 +110,32 @@ pub(crate) fn decode(belongings: &Belongings) -> Result<Vec<(SmolStr, Option<Car
     Ok(ended.chain(pending).chain(intervals).collect())
 }
 
-/// How many intervals a snapshot has.
-pub(crate) fn interval_count(belongings: &Belongings) -> usize {
-    codec::decode_state::<Packed>(&belongings.timers).map_or(0, |packed| packed.intervals.len())
-}
-
 /// Ends this instance's timer of that name, or replaces it with the predecessor's.
 pub(crate) fn inherit<C: Child>(
     ctx: &mut Context<C>,
     name: SmolStr,
     timer: Option<CarriedTimer>,
 ) -> Result<(), ChildError> {
-    let Some(CarriedTimer { mut at, period, message, mut trail }) = timer else {
+    let Some(CarriedTimer { mut at, period, message, clock_offset, mut trail }) = timer else {
         ctx.timers().remove_named(&name);
         return Ok(());
     };
 
-    let decoded = codec::decode_request(&message, C::__MESSAGES).map_err(|error| unfit(&name, &error.into()))?;
+    let decoded = moment::shift(clock_offset, || codec::decode_request(&message, C::__MESSAGES))
+        .map_err(|error| unfit(&name, &error.into()))?;
+    let decoded: C::Message = unread::take(ctx, decoded, "a timer's message");
     let sends = match period {
         None => Sends::Once(Event::Message(decoded)),
-        Some(period) => Sends::every(period, message),
+        Some(period) => {
+            // Each tick decodes the message anew, so its bytes need the shifted moments.
+            let (shifted, has_moments) = moment::detect(|| codec::encode_state(&decoded, C::ENCODING));
+            let encoded = if has_moments {
+                shifted.map_err(|error| unfit(&name, &error.into()))?
+            } else {
+                message
+            };
+            Sends::every(period, encoded)
+        }
     };
 
     let here = clock_id(ctx);
@@ -136,7 +147,7 @@ pub(crate) fn inherit<C: Child>(
         trail.remove(0);
     }
 
-    let left = at.since(ctx.now());
+    let left = at.since(ctx.node_time());
     let timers = ctx.timers();
     timers
         .narrator
@@ -155,24 +166,9 @@ pub(crate) fn lost_without_handover<C: Child>(ctx: &Context<C>) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
-    type Timer8 = (SmolStr, u64, Bytes, Vec<(u64, u64)>);
-
-    /// The type that builds of protocol 8 read and write.
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct Packed8 {
-        clock: u64,
-        pending: Vec<Timer8>,
-        used: UsedNames,
-    }
-
-    #[derive(Debug, PartialEq, Serialize, Deserialize)]
-    struct UsedNames(BTreeSet<SmolStr>);
-
-    /// `UPDATE_GOLDEN=1` rewrites the file, which is right only while protocol 9 is unreleased.
+    /// `UPDATE_GOLDEN=1` rewrites the file, which is right only for a protocol version that no release speaks.
     #[test]
     fn packed_timers_match_the_fixture() {
         let timer = |name: &str| (SmolStr::new(name), 5, Bytes::from_static(b"m"), vec![(2, 3)]);
@@ -198,34 +194,5 @@ mod tests {
             .iter()
             .map(|(name, timer)| (name.as_str(), timer.as_ref().map(|it| it.period)));
         assert_eq!(Vec::from_iter(periods), [("load", None), ("close", Some(None)), ("tick", Some(Some(period)))]);
-    }
-
-    #[test]
-    fn timers_travel_to_and_from_protocol_8() {
-        let timer = |name: &str| (SmolStr::new(name), 5, Bytes::from_static(b"m"), vec![(2, 3)]);
-        let old = |used: &[&str]| Packed8 {
-            clock: 1,
-            pending: vec![timer("close")],
-            used: UsedNames(used.iter().map(SmolStr::new).collect()),
-        };
-
-        let new = Packed {
-            clock: 1,
-            pending: vec![timer("close")],
-            ended: vec!["load".into()],
-            intervals: vec![(timer("tick"), Duration::from_secs(1))],
-        };
-        let sent = codec::encode_named(&new, State::MAX_LEN).unwrap();
-        assert_eq!(codec::decode_state(&sent), Ok(old(&["load"])));
-
-        let mut belongings = Belongings::default();
-        belongings.timers = codec::encode_named(&old(&["close", "load"]), State::MAX_LEN).unwrap();
-        let entries = decode(&belongings).unwrap();
-        let due = Vec::from_iter(
-            entries
-                .iter()
-                .map(|(name, timer)| (name.as_str(), timer.as_ref().map(|it| it.at))),
-        );
-        assert_eq!(due, [("close", None), ("load", None), ("close", Some(Time(5)))]);
     }
 }

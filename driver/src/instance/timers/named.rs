@@ -37,7 +37,7 @@ pub(super) enum Sends<M> {
 impl<C: Child> Sends<Event<C>> {
     pub(super) fn every(period: Duration, encoded: Bytes) -> Self {
         let decode = |encoded: &[u8]| match codec::decode_request(encoded, C::__MESSAGES) {
-            Ok(message) => Event::Message(message),
+            Ok(decoded) => Event::Message(decoded.value),
             Err(error) => Event::Run(Box::new(move |_, ctx: &mut Context<C>| {
                 ctx.fail(ChildError::new(format!("the message of an interval cannot be decoded: {error}")));
             })),
@@ -126,7 +126,7 @@ impl<C: Child> Context<C> {
 
     fn set_named_timer(&mut self, name: &str, span: Duration, sends: Sends<Event<C>>) {
         let name = SmolStr::new(name);
-        let at = self.now() + span;
+        let at = self.node_time() + span;
         let is_starting = self.is_starting();
         let timers = self.timers();
         if is_starting {
@@ -146,7 +146,7 @@ impl<C: Child> Context<C> {
     #[must_use]
     pub fn time_left(&self, name: impl AsRef<str>) -> Option<Duration> {
         let name: &str = name.as_ref();
-        Some(self.named_timers()?.open.get(name)?.at.since(self.now()))
+        Some(self.named_timers()?.open.get(name)?.at.since(self.node_time()))
     }
 
     /// Whether a timer of [`Context::set_timer`] is pending.

@@ -173,8 +173,7 @@ impl InstanceFollower {
         }
     }
 
-    /// The instance to read after the source. While the child is awaited, a successor on an older release may only be a
-    /// standby.
+    /// The instance to read after the source. While the child is awaited, the source's successor does not serve.
     fn next_pid(&self) -> Option<&Pid> {
         let successor = self.source.as_ref().and_then(|source| source.successor.as_ref());
         successor

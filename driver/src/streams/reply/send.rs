@@ -38,7 +38,7 @@ impl<C: Child> Context<C> {
         let sender = Address { node: hub.member().node.clone(), port: port.number() };
 
         self.background.get_or_insert_default().streamed_replies += 1;
-        self.spawn_helper(SendTask { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), ctx| {
+        self.spawn_helper(SendTask { port, machine: Sender::new(self.node_time()) }.run(hub, items), |_, (), ctx| {
             ctx.background.get_or_insert_default().streamed_replies -= 1;
         });
         Streamed { sender, item: PhantomData }

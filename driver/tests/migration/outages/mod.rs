@@ -147,7 +147,7 @@ impl<const IS_ROOM: bool> Counter<IS_ROOM> {
                     ctx.hub().child_ref::<Room>(twin)?.cast(100).await?;
                 }
                 Mishap::AwaitsReadiness => ctx.hub().ready().await?,
-                Mishap::SetsDueTimer => drop(ctx.send_after(Duration::ZERO, 100)),
+                Mishap::SetsDueTimer => ctx.set_timer("due", Duration::ZERO, 100),
             }
         }
         Ok(())

@@ -55,7 +55,7 @@ impl Child for OtherRoom {
 
 #[tokio::test(start_paused = true)]
 async fn a_release_that_cannot_read_the_arguments_is_never_ready_and_stops_no_child() {
-    for swap in [hot(), cold(), Migration::cold_swap()] {
+    for swap in [hot(), cold(), Migration::cold_swap().without_handover()] {
         let cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
         let n2 = node(&cluster.network, "n2", &["n1"]).await;
         let kinds = n2.hub(cluster.config.clone()).child::<OtherRoom>().child::<Lobby>();
@@ -108,7 +108,7 @@ async fn a_first_boot_is_no_evidence() {
 
 #[tokio::test(start_paused = true)]
 async fn the_probes_wait_for_each_kind_but_ready_does_not() {
-    for swap in [hot(), cold(), Migration::cold_swap()] {
+    for swap in [hot(), cold(), Migration::cold_swap().without_handover()] {
         let mut cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
         cluster.start::<false>(0..12).await;
         cluster.inject(fault(Start, Takes(seconds(20))));

@@ -7,7 +7,7 @@ use super::Mishap::{Fails, Hangs};
 use super::*;
 
 fn all_swaps() -> [Migration; 4] {
-    [hot(), cold(), Migration::hot_swap(), Migration::cold_swap()]
+    [hot(), cold(), Migration::hot_swap().without_handover(), Migration::cold_swap().without_handover()]
 }
 
 #[tokio::test(start_paused = true)]
@@ -32,7 +32,9 @@ async fn a_release_that_stays_bad_disturbs_few_children() {
 
 #[tokio::test(start_paused = true)]
 async fn children_without_handover_start_again_where_they_were() {
-    for swap in [Migration::hot_swap(), Migration::cold_swap(), Migration::Autonomous] {
+    for swap in
+        [Migration::hot_swap().without_handover(), Migration::cold_swap().without_handover(), Migration::Autonomous]
+    {
         for callback in [Start, Begin] {
             let mut cluster = Cluster::new(swap.clone(), &["n1", "n2"], 20).await;
             let before = [cluster.running_on("n1"), cluster.running_on("n2")];
@@ -51,7 +53,7 @@ async fn children_without_handover_start_again_where_they_were() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_after_a_finished_move_is_no_trial() {
-    for swap in [Migration::hot_swap(), Migration::cold_swap()] {
+    for swap in [Migration::hot_swap().without_handover(), Migration::cold_swap().without_handover()] {
         let mut cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
         cluster.join("n2").await;
         let room = cluster.first(Start, "n2").await;

@@ -19,23 +19,21 @@ const COPIES: usize = 3;
 pub struct Held {
     /// The node's answer to the beginning of the maintenance.
     pub pause: Pause,
-    /// Whether the node can export stored events.
-    pub(super) has_events: bool,
     /// Why the command must stop.
     stopped: Arc<OnceLock<String>>,
 }
 
 impl From<Pause> for Held {
     fn from(pause: Pause) -> Self {
-        Self { pause, has_events: true, stopped: Arc::default() }
+        Self { pause, stopped: Arc::default() }
     }
 }
 
 impl Held {
-    /// Takes the fields of a [`Pause`], and whether the node can export stored events.
+    /// Takes the fields of a [`Pause`].
     #[must_use]
-    pub fn new(token: u64, kinds: Vec<String>, retired: Vec<String>, origin: Bytes, has_events: bool) -> Self {
-        Self { has_events, ..Pause { token, kinds, retired, origin }.into() }
+    pub fn new(token: u64, kinds: Vec<String>, retired: Vec<String>, origin: Bytes) -> Self {
+        Pause { token, kinds, retired, origin }.into()
     }
 
     /// Renews the lease, and stops the command if the command has lost the maintenance.
@@ -82,11 +80,11 @@ impl Held {
         mut copy: impl FnMut(Vec<String>) -> F,
     ) -> Result<T, E> {
         // The inbox may have got its first message since the pause began.
-        let mut kinds = session.children().kinds().await?.unwrap_or_else(|| self.pause.kinds.clone());
+        let mut kinds = session.children().kinds().await?;
         for _ in 0..COPIES {
             match copy(kinds.clone()).await {
                 Ok((copied, digest)) => {
-                    kinds = session.children().kinds().await?.unwrap_or(kinds);
+                    kinds = session.children().kinds().await?;
                     if self.digest(session, &kinds).await? == digest {
                         return Ok(copied);
                     }
@@ -102,7 +100,7 @@ impl Held {
 
         Err(E::found(
             "children keep changing during the maintenance",
-            "stop any import, and any node of an earlier release that uses this store",
+            "stop any import, and any other cluster that uses this store",
         ))
     }
 

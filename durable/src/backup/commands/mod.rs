@@ -36,8 +36,8 @@ pub trait CommandError: Sized {
 
 /// The children in a store. The methods are those of [`Archive`].
 pub trait Children<E> {
-    /// `None` from a node of an earlier release.
-    async fn kinds(&self) -> Result<Option<Vec<String>>, E>;
+    /// The kinds in the store and on its nodes.
+    async fn kinds(&self) -> Result<Vec<String>, E>;
     /// One page of the children of a kind.
     async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Result<VersionPage, E>;
     /// Removes these children.
@@ -95,8 +95,8 @@ impl CommandError for DurableError {
 }
 
 impl Children<DurableError> for Archive {
-    async fn kinds(&self) -> Result<Option<Vec<String>>, DurableError> {
-        Archive::kinds(self).await.map(Some)
+    async fn kinds(&self) -> Result<Vec<String>, DurableError> {
+        Archive::kinds(self).await
     }
 
     async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Result<VersionPage, DurableError> {

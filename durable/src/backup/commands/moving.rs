@@ -9,8 +9,6 @@ use super::{Children, CommandError, Held, Pulled, Session, Tally};
 use crate::backup::{Maintenance, Pause};
 use crate::error::ErrorKind;
 
-/// How long a node that is cut off may go on writing. A node of this release waits by itself, if it has no fence.
-const UNFENCED: Duration = Duration::from_secs(22);
 /// How often the mark is set again. Each attempt waits some seconds for the transactions that have sent messages.
 const MARKS: usize = 12;
 /// For how long the command tries to remove the mark after a failure, since the node may be restarting.
@@ -54,7 +52,6 @@ pub trait Mover<E> {
 
 /// Moves a hub's children to another store, and returns their number.
 pub async fn move_store<E: CommandError>(session: &impl Session<E>, mover: &impl Mover<E>) -> Result<usize, E> {
-    let is_earlier = session.children().kinds().await?.is_none();
     let not_begun = |error: E| error.context("the move has not begun");
     // A wrong address or password must not hold up the hub.
     let has_rows = mover.connect().await.map_err(not_begun)?;
@@ -63,15 +60,7 @@ pub async fn move_store<E: CommandError>(session: &impl Session<E>, mover: &impl
     let held = Held::begin(session, Maintenance::Moved)
         .await
         .map_err(|error| error.context(UNFINISHED))?;
-    let mut steps = Move {
-        session,
-        mover,
-        held: &held,
-        is_earlier,
-        has_rows,
-        is_marked: false,
-        error: PhantomData,
-    };
+    let mut steps = Move { session, mover, held: &held, has_rows, is_marked: false, error: PhantomData };
 
     let moved = session.renewing(&held, steps.run()).await;
     held.end_lease(session).await;
@@ -99,8 +88,6 @@ struct Move<'a, S, M, E> {
     session: &'a S,
     mover: &'a M,
     held: &'a Held,
-    /// Whether the node has an earlier release, which sets no fence.
-    is_earlier: bool,
     has_rows: bool,
     /// Whether the old store may be marked as moved.
     is_marked: bool,
@@ -110,20 +97,9 @@ struct Move<'a, S, M, E> {
 impl<S: Session<E>, M: Mover<E>, E: CommandError> Move<'_, S, M, E> {
     async fn run(&mut self) -> Result<usize, E> {
         let target = self.mover.open(&self.held.pause).await?;
-        if !self.keeps_events() {
-            let cause = if self.has_rows {
-                "this node has an earlier release"
-            } else {
-                "the new store has no rows"
-            };
-            self.session.warn(&format!("the move omits any stored events, because {cause}"));
-        }
-
-        if self.is_earlier {
-            self.session.warn(
-                "this node has an earlier release: the move waits for cut-off nodes, and skips kinds that no node has",
-            );
-            self.mover.sleep(UNFENCED).await;
+        if !self.has_rows {
+            self.session
+                .warn("the move omits any stored events, because the new store has no rows");
         }
 
         // After an earlier move, another store may be serving, so the mark must stay.
@@ -138,10 +114,6 @@ impl<S: Session<E>, M: Mover<E>, E: CommandError> Move<'_, S, M, E> {
         self.hold(Maintenance::Moved).await?;
         self.mover.finish(&target).await?;
         Ok(children)
-    }
-
-    fn keeps_events(&self) -> bool {
-        self.has_rows && self.held.has_events
     }
 
     async fn hold(&self, reason: Maintenance) -> Result<(), E> {
@@ -169,9 +141,9 @@ impl<S: Session<E>, M: Mover<E>, E: CommandError> Move<'_, S, M, E> {
 
     /// Returns the number of children and their digest. An earlier copy may have left other children in the target.
     async fn copy(&self, target: &M::Target, mut kinds: Vec<String>) -> Result<(usize, u64), E> {
-        let (pulled, mut tally) = self.mover.stream(self.held, target, &kinds, self.keeps_events()).await?;
+        let (pulled, mut tally) = self.mover.stream(self.held, target, &kinds, self.has_rows).await?;
         pulled.require_all::<E>()?;
-        kinds.extend(target.kinds().await?.unwrap_or_default());
+        kinds.extend(target.kinds().await?);
         kinds.sort();
         kinds.dedup();
         tally.erase_others(self.session, self.held, target, &kinds).await?;

@@ -75,7 +75,7 @@ impl Restore {
         // A message that waits in the inbox is committed, and has had no effect that the restore could undo.
         let mut replaced: Vec<_> = held.pause.kinds.iter().filter(|kind| *kind != INBOX).cloned().collect();
 
-        // A backup of an earlier release could not contain a retired kind, so the lack of its records proves nothing.
+        // Some stored backups omit the retired kinds, so the lack of their records proves nothing.
         let absent_retired = held
             .pause
             .retired

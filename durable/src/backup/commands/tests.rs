@@ -25,8 +25,8 @@ impl Ids {
 }
 
 impl Children<DurableError> for &Ids {
-    async fn kinds(&self) -> Answer<Option<Vec<String>>> {
-        Ok(Some(vec!["kind".to_owned()]))
+    async fn kinds(&self) -> Answer<Vec<String>> {
+        Ok(vec!["kind".to_owned()])
     }
 
     async fn versions(&self, _: &str, after: Option<&ChildId>) -> Answer<VersionPage> {
@@ -79,7 +79,7 @@ impl Session<DurableError> for Bench<'_> {
 
     async fn begin(&self, purpose: Maintenance) -> Answer<Held> {
         self.request(|control| control.begin_maintenance(1, purpose))?;
-        Ok(Held::new(1, Vec::new(), Vec::new(), Default::default(), true))
+        Ok(Held::new(1, Vec::new(), Vec::new(), Default::default()))
     }
 
     /// A cut-off node creates a child just before the first mark.

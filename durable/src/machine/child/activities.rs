@@ -11,7 +11,7 @@ use litemap::LiteMap;
 use super::draft::Draft;
 use super::queue::Needs;
 use super::{Call, Child, Step};
-use crate::machine::{Effect, Launch, Mark, Mishap, Note, Permit, Policy};
+use crate::machine::{Effect, Launch, Mishap, Note, Permit, Policy};
 use crate::record::{AttemptId, Outcome, Pending, Record, RequestId, Runner, RunnerId, Stage, brief, millis};
 use crate::requests::{ActivityError, FailureKind};
 use crate::wire::{Answer, Attempted, Refusal, Why};
@@ -82,9 +82,9 @@ impl Claims {
 
 impl Claim {
     /// Ends a claim whose attempt never begins. Rule 76: if the child moves, its new host may have the attempt as
-    /// running, and may win against any write from here. A host of protocol 5 would count the report as a failure.
+    /// running, and may win against any write from here.
     fn give_up(self, step: &mut Step<'_>) {
-        if step.is_hosted && !step.is_stopping() || step.shared.settings.mark < Mark::Six {
+        if step.is_hosted && !step.is_stopping() {
             return step.permits_mut().release(self.permit);
         }
         let attempted = Box::new(Attempted::unstarted(self.request, self.attempt));
@@ -187,9 +187,8 @@ impl Child {
                 // Rule 58: any attempt's success wins, but only the latest attempt's failure counts.
                 Ok(output) => pending.end(Ok(output), step.now.wall_ms),
                 Err(_) if is_unstarted => pending.forget_attempt(attempt, step.now.wall_ms),
-                // Rule 79: an interrupted attempt may still take effect. Without the mark it ends by its deadline.
-                Err(_) if is_interrupted && step.shared.settings.mark < Mark::Six => {}
                 Err(error) if pending.stage == Stage::Running(attempt) => {
+                    // Rule 79: an interrupted attempt may still take effect.
                     if is_interrupted {
                         pending.abandoned_ms = pending.abandoned_ms.max(pending.retry.at_ms);
                     }
@@ -384,8 +383,7 @@ impl Pending {
         self.retry.at_ms = step.now.wall_ms + millis(policy.timeout + GRACE);
         self.retry.attempts += 1;
 
-        let me = step.shared.runners.me.filter(|_| step.shared.settings.mark >= Mark::Six);
-        self.runner = me.map(|id| self.runner_from(id, step));
+        self.runner = step.shared.runners.me.map(|id| self.runner_from(id, step));
         attempt
     }
 

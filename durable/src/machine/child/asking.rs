@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::Step;
 use super::draft::Draft;
-use crate::machine::{Mark, Mishap, Note};
+use crate::machine::{Mishap, Note};
 use crate::record::{Pending, Record, RequestId, Target};
 use crate::requests::FailureKind;
 
@@ -20,11 +20,7 @@ impl Draft {
     }
 
     /// Rule 92: the message of an ask stays marked after its request has ended.
-    pub(super) fn mark_asks(&mut self, step: &Step<'_>) {
-        if step.shared.settings.mark < Mark::Six && self.record.spilled.is_none() {
-            return;
-        }
-
+    pub(super) fn mark_asks(&mut self) {
         let Record { pending, outbox, .. } = self.record.upkeep();
         for (id, pending) in pending {
             if let Target::Child(_, number) = &pending.target

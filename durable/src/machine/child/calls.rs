@@ -2,6 +2,8 @@
 //!
 //! The numbered rules are in `docs/internals/durable-protocol.md`.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 
 use super::draft::{Draft, Found, Turn};
@@ -78,19 +80,15 @@ impl Child {
             return self.hold(call, answer, Needs::Write, step);
         }
 
-        if let Some(CallKey::Named(name)) = call.op.key()
-            && first
-                .is_some_and(|first| is_another_call(first, (digest(&call.message()), call.origin.as_deref().copied())))
-        {
-            if call.is_strict {
-                let text = "its key was used for another message, and that call has been handled: if this call repeats it, \
-                            do not send it again; otherwise give each call a key of its own";
-                let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: true };
-                return self.hold(call, answer, Needs::Write, step);
-            }
-
-            step.note(Note::KeyReused(name.clone()));
+        let identity = || (digest(&call.message()), call.origin.as_deref().copied());
+        if first.is_some_and(|first| is_another_call(first, identity())) {
+            step.note(Note::KeyReused);
+            let text = "its key was used for another message, and that call has been handled: if this call repeats it, \
+                        do not send it again; otherwise give each call a key of its own";
+            let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: true };
+            return self.hold(call, answer, Needs::Write, step);
         }
+
         self.conclude(call, outcome, step);
     }
 
@@ -155,14 +153,17 @@ impl Child {
         }
     }
 
-    /// Applies a call to the in-memory record. The outcome is stored even if the call changes nothing (rule 7) or has
-    /// failed (rule 11), because a repeat of the call could otherwise get a different outcome.
+    /// Applies a call to the in-memory record. The outcome is stored even if the call changes nothing (rule 7), because
+    /// a repeat of the call could otherwise get a different outcome. So is a failure, unless the key is named (rule 11).
     pub(super) fn take_turn(&mut self, call: Call, key: &CallKey, turn: Turn, outcome: Outcome, step: &mut Step<'_>) {
         let Some(draft) = &mut self.draft else { return self.run_again(call) };
         let (claimant, outcome) = match (&call.op, outcome) {
             // The inbox counts the failure. Stored under the message's key, it would rule out a retry.
             (_, Outcome::Failed(text)) if call.post.is_some() => {
                 return step.refuse(&call, Refusal::new(Why::BadMessage, text));
+            }
+            (Op::Call { key: CallKey::Named(_), .. }, failure @ Outcome::Failed(_)) => {
+                return self.fail_without_key(call, failure, step);
             }
             (_, reply @ Outcome::Reply(_)) if call.is_ask() => (Claimant::Inside, reply),
             (_, Outcome::Reply(_)) if call.sender().is_some() => (Claimant::Inside, Outcome::Reply(Bytes::new())),
@@ -189,6 +190,19 @@ impl Child {
         }
     }
 
+    /// Rule 11: a failure leaves a named key unused, so that the caller's repeat succeeds once the cause is gone. Like a
+    /// refusal, it waits until the store has confirmed that the key is unused.
+    fn fail_without_key(&mut self, call: Call, failure: Outcome, step: &mut Step<'_>) {
+        // The attempts that have queued behind a callback that hung would each hang again.
+        let is_repeat = |other: &Call| other.op == call.op && other.principal == call.principal && other.post.is_none();
+        let (repeats, others): (VecDeque<_>, _) = self.queue.drain(..).partition(is_repeat);
+        self.queue = others;
+
+        for call in std::iter::once(call).chain(repeats) {
+            self.hold(call, Answer::Done(failure.clone()), Needs::Proof, step);
+        }
+    }
+
     /// Goes on with a call whose outcome is in the draft.
     pub(super) fn conclude(&mut self, call: Call, outcome: Outcome, step: &mut Step<'_>) {
         let call = Call { has_run: true, ..call };
@@ -199,13 +213,6 @@ impl Child {
         match (call.sender(), outcome) {
             (Some(_), Outcome::Reply(reply)) if call.is_ask() => self.ask_applied(call, reply, step),
             (Some(_), Outcome::Reply(_)) => self.message_applied(call, step),
-            // The sender has moved to an older node since the rejection was stored.
-            (Some(_), Outcome::Failed(text))
-                if is_rejection(&text) && call.batch.as_ref().is_some_and(|it| !it.knows_rejections && !it.is_ask) =>
-            {
-                step.note(super::rejecting::dropped_for_old_sender(&text));
-                self.message_applied(call, step);
-            }
             (Some(_), Outcome::Failed(text)) => self.end_delivery(call, Some((Stop::Failed, text)), step),
             (None, outcome) => self.hold(call, Answer::Done(outcome), Needs::Write, step),
         }
@@ -213,7 +220,7 @@ impl Child {
 
     /// Refuses a call because of something in the draft.
     pub(super) fn decline(&mut self, call: Call, refusal: Refusal, step: &mut Step<'_>) {
-        if call.sender().is_some() && call.batch.is_some() && (refusal.why.is_lasting() || call.applied > 0) {
+        if call.sender().is_some() && (refusal.why.is_lasting() || call.applied > 0) {
             let stop = if refusal.why.is_lasting() { Stop::Refused } else { Stop::Unanswered };
             return self.end_delivery(call, Some((stop, refusal.text)), step);
         }

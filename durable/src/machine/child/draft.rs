@@ -17,7 +17,7 @@ use super::spilling::Window;
 use super::tracked::Tracked;
 use super::{Call, Step};
 use crate::index::Index;
-use crate::machine::{Effect, Mark, Mishap, Note};
+use crate::machine::{Effect, Mishap, Note};
 use crate::record::rows::{self, PREFIX};
 use crate::record::{Backlog, ENTRY, Keys, LATEST, Order, Outcome, Record, Seen, State, digest, millis};
 use crate::simulation::{Applied, CallName, Cause};
@@ -151,9 +151,8 @@ impl Draft {
             turns: Vec::new(),
         };
 
-        draft.record.upkeep().outbox.restore_attempts();
         draft.stamp_messages(0, step);
-        draft.mark_asks(step);
+        draft.mark_asks();
         draft
     }
 
@@ -178,15 +177,6 @@ impl Draft {
     /// The size of the changes that stay in memory until the store has answered a write or a read.
     fn pending_bytes(&self) -> usize {
         self.unwritten_bytes + self.writing_bytes + self.layers.landed_bytes()
-    }
-
-    /// Whether the record may be written in format 3.
-    pub(super) fn may_extend(&self, step: &Step<'_>) -> bool {
-        step.shared.settings.may_extend() || self.record.is_extended()
-    }
-
-    pub(super) fn may_use_rows(&self, step: &Step<'_>) -> bool {
-        step.shared.settings.has_rows && self.may_extend(step)
     }
 
     /// Whether another call may run. Rule 39: while the store fails or lags, a child stops adding changes.
@@ -247,7 +237,7 @@ impl Draft {
     /// With no room, these move too. Rule 29: the caller whose call may be running stays, since its entry is about to
     /// change.
     pub(super) fn move_keys_out(&mut self, room: usize, step: &mut Step<'_>) {
-        if !self.may_use_rows(step) {
+        if !step.has_rows() {
             return;
         }
 
@@ -293,11 +283,7 @@ impl Draft {
             self.hold_deliveries();
         }
 
-        let origin = call
-            .origin
-            .as_deref()
-            .copied()
-            .filter(|_| step.shared.settings.mark >= Mark::Six);
+        let origin = call.origin.as_deref().copied();
         let identity = matches!(key, CallKey::Named(_)).then(|| (digest(&call.message()), origin));
         self.record
             .change()
@@ -360,15 +346,12 @@ impl Draft {
         }
     }
 
-    /// Drops the orders that a deletion makes void or that the format cannot hold, and adds the event of a deletion.
+    /// Drops the orders that a deletion makes void, and adds the event of a deletion.
     fn complete_orders(&self, orders: &mut Vec<Order>, step: &Step<'_>) {
-        let deletes = orders.contains(&Order::Delete);
-        if deletes || step.shared.settings.mark < Mark::Six {
-            orders.retain(|order| !matches!(order, Order::Layout(..)));
-        }
-
-        if deletes {
-            orders.retain(|order| !matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_)));
+        if orders.contains(&Order::Delete) {
+            orders.retain(|order| {
+                !matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_) | Order::Layout(..))
+            });
             let publishes = orders.iter().any(|order| matches!(order, Order::Publish { .. }));
             // The subscribers' copies of the state are now wrong, so they get a gap.
             if self.record.state.is_some() && self.record.published.is_some() || publishes {
@@ -397,7 +380,7 @@ impl Draft {
             self.apply_order(order, step);
         }
 
-        if ends_events && step.shared.settings.mark >= Mark::Six {
+        if ends_events {
             let last = self.record.position();
             self.record.change().rows.end_events(last, step.now.wall_ms);
         }
@@ -445,7 +428,7 @@ impl Draft {
         match order {
             Order::Publish { event, .. } => {
                 let keep_ms = millis(step.kind().keep_events);
-                if keep_ms > 0 && self.may_use_rows(step) {
+                if keep_ms > 0 && step.has_rows() {
                     let expires_ms = Some(step.kept_until_ms(keep_ms));
                     self.put(Entry::new(rows::event_key(self.record.position()), event.clone(), expires_ms), step);
                 }

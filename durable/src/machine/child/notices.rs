@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::Step;
 use super::draft::{Draft, Turn};
-use crate::machine::{Mark, Mishap, Note, Retried};
+use crate::machine::{Mishap, Note, Retried};
 use crate::record::{Notice, Pending, RequestId, Schedule};
 use crate::simulation::Cause;
 
@@ -14,7 +14,7 @@ impl Pending {
     /// Rule 99: the notice is stored in the write that counts the attempt's failure.
     pub(super) fn add_notice(&mut self, perhaps: bool, step: &Step<'_>) {
         let is_wanted = step.policy(&self.name).is_some_and(|policy| policy.has_notices);
-        if is_wanted && step.shared.settings.mark >= Mark::Six {
+        if is_wanted {
             let retry = Schedule { at_ms: step.now.wall_ms, attempts: 0 };
             self.notice = Some(Notice { number: self.retry.attempts, perhaps, retry });
         }

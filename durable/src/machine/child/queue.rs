@@ -20,7 +20,6 @@ pub(in crate::machine) struct Call {
     pub(super) op: Op,
     pub(super) batch: Option<Box<Batch>>,
     pub(super) post: Option<Post>,
-    pub(super) is_strict: bool,
     pub(super) origin: Option<Box<Origin>>,
     pub(super) principal: Option<SmolStr>,
     pub(super) must_exist: bool,
@@ -44,13 +43,12 @@ impl Call {
         let size = request.size();
         let deadline = now + Duration::from_millis(request.wait_ms.into());
         let last_deadline = deadline + Duration::from_millis(request.spare_ms.into());
-        let Request { op, batch, post, is_strict, origin, principal, must_exist, .. } = request;
+        let Request { op, batch, post, origin, principal, must_exist, .. } = request;
         Self {
             id,
             op,
             batch,
             post,
-            is_strict,
             origin,
             principal,
             must_exist,

@@ -9,10 +9,9 @@ use bytes::Bytes;
 
 use super::draft::Turn;
 use super::queue::Needs;
-use super::sending::SENDER_KEPT;
 use super::{Call, Child, Step};
-use crate::record::{Failing, Outcome, Schedule, Seen, brief, millis};
-use crate::wire::{Answer, CallKey, Receipt, Refusal, Stop, Why};
+use crate::record::{Failing, Outcome, Schedule, Seen, brief};
+use crate::wire::{Answer, CallKey, Receipt, Stop};
 
 /// About how long one delivery may hold up other calls.
 const SLICE: Duration = Duration::from_millis(100);
@@ -21,11 +20,7 @@ impl Call {
     /// When the entry for this call expires, if it is stored now. Rule 35: a sender's entry outlasts its retries,
     /// whatever `KEEP_KEYS` is.
     pub(super) fn expires_ms(&self, step: &Step<'_>) -> u64 {
-        let keep_ms = match (self.sender(), &self.batch) {
-            (Some(_), Some(batch)) => batch.keep_ms,
-            (Some(_), None) => millis(SENDER_KEPT),
-            (None, _) => 0,
-        };
+        let keep_ms = self.batch.as_ref().map_or(0, |batch| batch.keep_ms);
         step.key_expiry_ms().max(step.kept_until_ms(keep_ms))
     }
 }
@@ -60,8 +55,7 @@ impl Child {
         };
         retry.postpone(step.now.wall_ms);
 
-        let may_park = call.batch.as_ref().is_some_and(|batch| batch.may_park);
-        if may_park && step.kind().attempts.is_some_and(|most| retry.attempts >= most) {
+        if step.kind().attempts.is_some_and(|most| retry.attempts >= most) {
             let outcome = Outcome::Failed(brief(error));
             draft.apply_call(&call, key, Turn::default(), &outcome, step);
             return self.conclude(call, outcome, step);
@@ -82,12 +76,7 @@ impl Child {
             Needs::Write
         };
 
-        let answer = match stop {
-            stop if call.batch.is_some() => Answer::Delivered(Receipt { applied: call.applied, stop, reply: None }),
-            // A sender of protocol 4 drops a message that has an outcome, and later resends one that was refused.
-            None => Answer::Done(Outcome::Reply(Bytes::new())),
-            Some((_, text)) => call.refused(Refusal::new(Why::BadMessage, text)),
-        };
-        self.hold(call, answer, needs, step);
+        let receipt = Receipt { applied: call.applied, stop, reply: None };
+        self.hold(call, Answer::Delivered(receipt), needs, step);
     }
 }

@@ -16,10 +16,6 @@ pub(super) fn allowance(step: &Step<'_>) -> usize {
     step.sizes().record / 8
 }
 
-pub(super) fn dropped_for_old_sender(error: &str) -> Note {
-    Note::Dropped(format!("the sender cannot park before all nodes are upgraded: {error}"))
-}
-
 impl Child {
     /// The receiver's side.
     pub(super) fn reject(&mut self, call: Call, reply: &str, step: &mut Step<'_>) {
@@ -31,18 +27,7 @@ impl Child {
             return self.decline(call, Refusal::new(Why::BadMessage, error), step);
         };
 
-        let outcome = if call
-            .batch
-            .as_ref()
-            .is_some_and(|batch| batch.may_park && batch.knows_rejections)
-        {
-            Outcome::Failed(error)
-        } else {
-            // An older sender would run `undelivered` without the kind's consent, or would retry for ever.
-            step.note(dropped_for_old_sender(&error));
-            Outcome::Reply(Bytes::new())
-        };
-        self.take_turn(call, &key, Turn::default(), outcome, step);
+        self.take_turn(call, &key, Turn::default(), Outcome::Failed(error), step);
     }
 }
 
@@ -78,7 +63,7 @@ impl Draft {
 
         let to = sent.to.clone();
         let error = sent.error.clone().unwrap_or_default();
-        let has_room = self.may_use_rows(step) || self.record.outbox.rejected_size() <= allowance(step);
+        let has_room = step.has_rows() || self.record.outbox.rejected_size() <= allowance(step);
         if has_room && self.record.outbox.parked_len() <= step.sizes().parked {
             return step.note(Note::Parked(to, error));
         }

@@ -40,12 +40,26 @@ impl Claimant {
 pub(super) enum TooLarge {
     /// The turn itself is too large.
     Turn(String),
-    /// The record's keys and messages leave too little room for the turn, or it cannot have rows yet.
+    /// The record's keys and messages leave too little room for the turn, or the store lacks rows.
     Record(Refusal),
 }
 
 const LESS_STATE: &str = "keep less in the state, and move what grows to a map or a log";
 const FEWER_REQUESTS: &str = "start fewer at once, or spread them over more children";
+
+/// Refuses a turn that needs rows, if the store has none.
+fn require_rows(turn: &Turn, step: &Step<'_>) -> Result<(), Refusal> {
+    let needs_rows = |order: &Order| match order {
+        Order::Publish { .. } => !step.kind().keep_events.is_zero(),
+        order => matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_)),
+    };
+    if !step.has_rows() && turn.orders.iter().any(needs_rows) {
+        let text = "it needs rows, but its node cannot use the store's rows: see that node's log";
+        return Err(Refusal::new(Why::Store, text));
+    }
+
+    Ok(())
+}
 
 impl Draft {
     /// Makes room for a callback's effects (`turn`), and for the key and outcome of its call. Only keys give way.
@@ -61,7 +75,7 @@ impl Draft {
             return Ok(());
         }
 
-        self.check_format(turn, step).map_err(TooLarge::Record)?;
+        require_rows(turn, step).map_err(TooLarge::Record)?;
         let own = self.check_turn(turn, call, step)?;
         let limit = claimant.limit(step);
 
@@ -83,25 +97,6 @@ impl Draft {
         reached!(RoomForCall, if matches!(claimant, Claimant::Outside));
         reached!(RoomForMessage, if matches!(claimant, Claimant::Inside));
         Err(TooLarge::Record(self.explain_excess(excess, (pending, outbox), step)))
-    }
-
-    /// Refuses a turn that the record's format cannot hold yet.
-    fn check_format(&self, turn: &Turn, step: &Step<'_>) -> Result<(), Refusal> {
-        let needs_rows = |order: &Order| match order {
-            Order::Publish { .. } => !step.kind().keep_events.is_zero(),
-            order => matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_)),
-        };
-        if !self.may_use_rows(step) && turn.orders.iter().any(needs_rows) {
-            let text = "it needs rows, which begin once all nodes speak protocol 5: upgrade or forget the other nodes";
-            return Err(Refusal::new(Why::Store, text));
-        }
-
-        if !self.may_extend(step) && turn.orders.iter().any(|order| matches!(order, Order::Request(..))) {
-            let text = "activities and asks begin once all nodes speak protocol 5: upgrade or forget the other nodes";
-            return Err(Refusal::new(Why::Store, text));
-        }
-
-        Ok(())
     }
 
     /// Expires keys and moves them to rows, unless they fit beside `others` bytes. Returns the bytes beyond `limit`.
@@ -284,12 +279,11 @@ impl Draft {
     fn largest_part(&self, step: &Step<'_>) -> String {
         let record = &self.record;
         let kind = step.kind().name;
-        let fewer_keys = if step.shared.settings.has_rows {
-            "upgrade or forget the nodes that do not speak protocol 5, so that keys move to rows".to_owned()
+        let shorter = format!("keep keys for less long with `process-hub durable keep-keys {kind}`");
+        let fewer_keys = if step.has_rows() {
+            shorter
         } else {
-            format!(
-                "use a store with rows, such as PostgreSQL, or keep keys for less long with `process-hub durable keep-keys {kind}`"
-            )
+            format!("use a store with rows, such as PostgreSQL, or {shorter}")
         };
 
         let messages =

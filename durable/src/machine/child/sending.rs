@@ -20,7 +20,7 @@ use crate::store::Entry;
 use crate::wire::{Batch, Receipt, Refusal, Stop, Why};
 
 /// How long a receiver remembers a sender at least, without rows and with them. A message is parked after half of that.
-pub(super) const SENDER_KEPT: Duration = Duration::from_secs(24 * 3_600);
+const SENDER_KEPT: Duration = Duration::from_secs(24 * 3_600);
 const SENDER_KEPT_IN_ROWS: Duration = parking::LONGEST_WAIT.saturating_mul(2);
 
 fn kind_of<'a>(to: &Receiver, step: &'a Step<'_>) -> Option<&'a KindConfig> {
@@ -42,8 +42,8 @@ impl Child {
         }
 
         // Rule 45: a message is parked before its receiver may forget that it has applied it.
-        let expiry_ms = Some(step.expiry_ms()).filter(|_| draft.may_extend(step));
-        let is_over = |sent: &Sent| Some(sent.until_ms) <= expiry_ms;
+        let expiry_ms = step.expiry_ms();
+        let is_over = |sent: &Sent| sent.until_ms <= expiry_ms;
         if draft.record.outbox.messages.values().any(is_over) {
             let firsts = draft.queues(&self.deliveries).into_iter().map(|queue| queue[0]);
             let over = firsts.filter(|(_, sent)| is_over(sent)).take(step.sizes().deliveries);
@@ -154,13 +154,12 @@ impl Draft {
 
         let (number, first) = queue[0];
         let from = Receiver { kind: step.kind().name.into(), id: step.address.id.clone() };
-        let may_park = self.may_extend(step);
         let is_ask = asks.contains(&number);
         let mut bytes = first.size();
         let mut batch = Batch {
             more: Vec::new(),
             keep_ms: keep_ms(first),
-            may_park,
+            may_park: true,
             knows_rejections: true,
             from: Some(from),
             is_ask,
@@ -189,7 +188,7 @@ impl Draft {
 
     /// Gives the messages from this number on their times, unless they have them.
     pub(super) fn stamp_messages(&mut self, from: u64, step: &Step<'_>) {
-        let has_rows = self.may_use_rows(step);
+        let has_rows = step.has_rows();
         let without_deadline = self
             .record
             .upkeep()
@@ -210,7 +209,7 @@ impl Draft {
         if stop == Stop::Failed && self.ask_failed(number, &error, step) {
             return;
         }
-        if stop == Stop::Failed && is_rejection(&error) && self.may_extend(step) {
+        if stop == Stop::Failed && is_rejection(&error) {
             return self.park_rejected(number, error, step);
         }
 
@@ -237,7 +236,9 @@ impl Draft {
         sent.error = is_explained.then(|| error.clone());
         let to = sent.to.clone();
         let gives_up = stop == Stop::Failed || stop == Stop::Refused && is_lasting;
-        if !(gives_up && self.park(number, error.clone(), stop == Stop::Failed, step)) {
+        if gives_up {
+            self.park(number, error, stop == Stop::Failed, step);
+        } else {
             step.note(Note::Undelivered(to, error));
         }
     }
@@ -248,13 +249,8 @@ impl Draft {
         fits
     }
 
-    /// Returns false if the record's format cannot hold a parked message. The message then keeps blocking later ones.
-    fn park(&mut self, number: u64, error: String, has_failed: bool, step: &mut Step<'_>) -> bool {
-        let Some(sent) = self.record.outbox.messages.get(&number) else { return false };
-        if !self.may_extend(step) {
-            return false;
-        }
-
+    fn park(&mut self, number: u64, error: String, has_failed: bool, step: &mut Step<'_>) {
+        let Some(sent) = self.record.outbox.messages.get(&number) else { return };
         step.note(Note::Parked(sent.to.clone(), error.clone()));
 
         // A full record needs parking most, so the message is parked even if its error does not fit.
@@ -265,7 +261,6 @@ impl Draft {
         self.give_ask_up(number, &error, true, step);
         self.record.change().outbox.park(number, error, has_failed);
         self.hold_deliveries();
-        true
     }
 
     /// Moves the parked messages that their sender's code has seen to rows.

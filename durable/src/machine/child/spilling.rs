@@ -14,7 +14,7 @@ use litemap::LiteMap;
 use super::Step;
 use super::draft::Draft;
 use super::slots::Deliveries;
-use crate::machine::{Mark, Mishap, Note};
+use crate::machine::{Mishap, Note};
 use crate::record::rows::Area;
 use crate::record::spill::{Agenda, Item, Lane, Place, Spilled, message_name, more_names, request_name};
 use crate::record::{ENTRY, Order, Pending, Receiver, Record, Schedule, encode_value};
@@ -60,7 +60,7 @@ impl Window {
 impl Draft {
     /// Whether queues move to rows when they grow, so that they take no room in the head.
     pub(super) fn may_spill(&self, step: &Step<'_>) -> bool {
-        step.shared.settings.has_rows && step.shared.settings.mark >= Mark::Six || self.record.spilled.is_some()
+        step.has_rows() || self.record.spilled.is_some()
     }
 
     /// Whether the next write finds the queues in rows, or moves them there.

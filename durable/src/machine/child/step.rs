@@ -62,6 +62,11 @@ impl<'a> Step<'a> {
         &self.shared.config.kinds[self.address.kind]
     }
 
+    /// Whether the store has rows.
+    pub(super) fn has_rows(&self) -> bool {
+        self.shared.settings.has_rows
+    }
+
     pub(super) fn sizes(&self) -> Sizes {
         self.shared.config.sizes
     }

@@ -192,7 +192,7 @@ impl Child {
     /// Decodes a record. If that fails, refuses the calls that had arrived when it was read.
     fn read_record(&mut self, body: Option<Bytes>, step: &mut Step<'_>) -> Option<Record> {
         let (refusal, rows) = match body.map_or_else(|| Ok(Record::default()), |body| Record::decode(&body)) {
-            Ok(record) if record.rows.exists() && !step.shared.settings.has_rows => {
+            Ok(record) if record.rows.exists() && !step.has_rows() => {
                 let text = "it has rows, but its node cannot use the store's rows: see that node's log";
                 (Refusal::new(Why::Store, text), None)
             }
@@ -217,7 +217,7 @@ impl Child {
             {
                 self.queue.push_front(call);
                 let mut record = Record { rows, ..Record::default() };
-                if record.rows.exists() || step.shared.settings.has_rows && step.shared.settings.may_extend() {
+                if record.rows.exists() || step.has_rows() {
                     record.index = Index::unknown();
                     for area in Area::ALL {
                         record.rows.renew(area, step.now.wall_ms, step.random());
@@ -313,15 +313,13 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     draft.record.upkeep().keys.expire(step.expiry_ms(), step.keys_early_ms());
     draft.move_keys_out(step.sizes().keys, step);
     draft.remove_trimmed(step);
-    draft.mark_asks(step);
+    draft.mark_asks();
 
-    if draft.may_use_rows(step) {
+    if step.has_rows() {
         draft.move_parked_out(step);
     }
     draft.record.upkeep().outbox.schedule(step.now.wall_ms);
 
-    let is_plain = !draft.may_extend(step);
-    draft.record.upkeep().outbox.keep_attempts(is_plain);
     if delays_next_host(draft, step) {
         draft.record.upkeep().outbox.resend.at_ms = step.now.wall_ms;
     }
@@ -334,10 +332,10 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
 
     // The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one row, so they are
     // written together.
-    let row = match record.row(draft.may_extend(step), step.lag_ms()) {
+    let row = match record.row(step.lag_ms()) {
         // An empty record is normally removed. The store cannot remove a record that it does not have, so in that case
         // write the record marked as deleted.
-        None if expected.is_none() => Some(Row { body: record.encode(false), due_ms: None, is_deleted: true }),
+        None if expected.is_none() => Some(Row { body: record.encode(), due_ms: None, is_deleted: true }),
         row => row,
     };
 

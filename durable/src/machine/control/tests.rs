@@ -1,12 +1,16 @@
 use super::*;
 use crate::requests::Rate;
 
+fn marked() -> Control {
+    Control { format: MARK, ..Control::default() }
+}
+
 #[test]
 fn only_the_maintenance_of_a_backup_ends_by_itself() {
     let at = |seconds| Now { time: Time::default() + Duration::from_secs(seconds), wall_ms: 0 };
     for (reason, later) in [(Maintenance::Backup, None), (Maintenance::Restore, Some(Maintenance::Restore))] {
         let mut node = Controller::new("h", String::new()).unwrap();
-        let mut control = Control::default();
+        let mut control = marked();
         control.begin_maintenance(1, reason);
         node.written(at(0), Version([1; 16]), control.clone());
         control.hold_maintenance(1, reason);
@@ -26,7 +30,7 @@ fn attempts_resume_after_a_move_has_gone_away() {
     let at = |seconds| Now { time: Time::default() + Duration::from_secs(seconds), wall_ms: 0 };
     let mut node = Controller::new("h", String::new()).unwrap();
     for (seconds, number) in [(0, 1), (15, 2), (40, 2)] {
-        node.written(at(seconds), Version([1; 16]), Control { finishing: Some(number), ..Control::default() });
+        node.written(at(seconds), Version([1; 16]), Control { finishing: Some(number), ..marked() });
     }
 
     let next = |now| (node.is_due(now), node.write(now, Version([2; 16]), |_| {}).unwrap().1.finishing);
@@ -87,7 +91,6 @@ fn a_clock_that_differs_is_reported() {
 fn a_control_record_keeps_its_bytes() {
     let keep_keys = BTreeMap::from([("cart".to_owned(), 60_000)]);
     let control = Control {
-        format: 3,
         clock_ms: 7,
         doubted_ms: 5,
         writer: "n1#9".to_owned(),
@@ -95,33 +98,41 @@ fn a_control_record_keeps_its_bytes() {
         ..Control::default()
     };
 
-    let control = control.for_move(11);
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1.bin");
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, control.row().body).unwrap();
-    }
-    assert_eq!(decode_value(&std::fs::read(path).unwrap()), Ok(control));
+    let control = Control { format: 3, ..control.for_move(11) };
+    assert_eq!(decode_value(include_bytes!("../../../tests/data/control-1.bin")), Ok(control));
 }
 
 #[test]
-fn kinds_are_stored_only_from_protocol_6() {
-    let mut control = Control::default();
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1-kinds.bin");
+fn kinds_keep_their_bytes() {
+    let mut control = marked();
+    control.add_kinds(&["cart"]);
+    assert_eq!(decode_value(include_bytes!("../../../tests/data/control-1-kinds.bin")), Ok(control));
+}
 
-    for (mark, kind) in [(Mark::Rows, "early"), (Mark::Six, "cart")] {
-        control.raise(mark);
-        control.add_kinds(&[kind]);
-    }
-    assert_eq!(Vec::from_iter(&control.kinds), ["cart"]);
+#[test]
+fn the_first_write_raises_the_mark_and_none_lowers_it() {
+    let now = Now { time: Time::ZERO, wall_ms: 7 };
+    let found = |body| Loaded::Found(Version([1; 16]), body);
+    let stored = include_bytes!("../../../tests/data/control-1.bin").as_slice().into();
+    let with_mark = |format| found(Control { format, ..Control::default() }.row().body);
 
-    if std::env::var_os("UPDATE_GOLDEN").is_some() {
-        std::fs::write(path, control.row().body).unwrap();
+    for (loaded, is_due, mark) in [
+        (Loaded::Absent, true, MARK),
+        (with_mark(0), true, MARK),
+        (found(stored), true, MARK),
+        (with_mark(MARK), false, MARK),
+        (with_mark(MARK + 1), false, MARK + 1),
+    ] {
+        let mut node = Controller::new("h", "me".to_owned()).unwrap();
+        node.loaded(now, loaded, |_| true);
+        let (_, written) = node.write(now, Version([2; 16]), |_| {}).unwrap();
+        assert_eq!((node.is_due(now), written.format), (is_due, mark));
+        assert_eq!(written.has_unknown_mark(), mark > MARK);
     }
-    assert_eq!(decode_value(&std::fs::read(path).unwrap()), Ok(control));
 }
 
 fn limited() -> Control {
-    let mut control = Control { format: Mark::Six as u8, ..Control::default() };
+    let mut control = marked();
     let limits = Limits { rate: Some(Rate::per_minute(2)), concurrency: Some(7), is_paused: true };
     control.change_limits("pay", |it| *it = limits);
     control

@@ -8,9 +8,8 @@ fn node(name: &str) -> NodeId {
 fn view(members: &str, is_locked: bool) -> View {
     let seat = |word: &str| {
         let weight = u32::from(!word.contains(":barred"));
-        let is_upgraded = !word.contains(":old");
         let is_failing = word.contains(":failing");
-        (node(&word[..1]), Seat { weight, share: 0, is_upgraded, is_failing })
+        (node(&word[..1]), Seat { weight, share: 0, is_failing })
     };
 
     View { seats: members.split(' ').map(seat).collect(), is_locked }
@@ -28,18 +27,16 @@ fn a_stand_in_serves_only_while_the_host_cannot() {
     let stand_in = |name| Server::StandIn(node(name));
     for (members, is_locked, placed, expected) in [
         ("a b", false, on("a"), Server::Shard),
-        ("a:old b", false, on("a"), Server::Shard),
         ("a:barred b", false, on("a"), Server::Shard),
         ("a b", true, on("a"), Server::Host(node("a"))),
-        ("a:old b", true, on("a"), stand_in("b")),
         ("b", true, on("a"), stand_in("b")),
         ("a:failing b", false, on("a"), stand_in("b")),
         ("a:failing b:failing", false, on("a"), Server::Shard),
         ("a:failing b:failing", true, on("a"), Server::Host(node("a"))),
-        ("a:failing b:old c:barred", false, on("a"), Server::Shard),
-        ("a:failing b:old c:barred d", false, Placed::Nowhere, stand_in("d")),
-        ("a:failing b:old c:barred", true, Placed::Nowhere, stand_in("a")),
-        ("b:old c:barred", false, Placed::Nowhere, Server::Missing),
+        ("a:failing c:barred", false, on("a"), Server::Shard),
+        ("a:failing c:barred d", false, Placed::Nowhere, stand_in("d")),
+        ("a:failing c:barred", true, Placed::Nowhere, stand_in("a")),
+        ("c:barred", false, Placed::Nowhere, Server::Missing),
         ("a b", true, Placed::Undeclared, Server::Missing),
     ] {
         let mut roster = Roster::default();
@@ -63,7 +60,7 @@ fn a_stand_in_is_the_node_on_which_the_shard_will_start() {
     {
         let seat = |name: String| {
             let weight = u32::from(name != cordoned);
-            (node(&name), Seat { weight, share, is_upgraded: true, is_failing: name == failing })
+            (node(&name), Seat { weight, share, is_failing: name == failing })
         };
         let view = View { seats: (1..=8).map(|at| seat(format!("n{at}"))).collect(), is_locked: false };
         let server = lasting_choice(&mut roster, &view, "cart.shard.233", &Placed::Nowhere);

@@ -81,7 +81,6 @@ impl World {
         Terms {
             wall_ms: now.wall_ms,
             expiry_ms: settings.expiry_ms(now),
-            mark: settings.mark,
             has_rows: settings.has_rows,
             keeps_events: false,
             sizes: config.sizes,

@@ -209,7 +209,6 @@ impl Forger {
         setting.children = vec![address("a"), address("b")];
         setting.has_rows = true;
         setting.has_wrong_clocks = false;
-        setting.is_held_back = false;
 
         setting.config.sizes.record = 6_000;
         setting.config.sizes.queues = 1_000;
@@ -298,7 +297,7 @@ impl Forger {
     fn store_with(&mut self, edit: impl FnOnce(&mut RowWrite)) {
         let expected = self.world.store.version(&key());
         let version = Version(self.world.random.random());
-        let mut write = Write { key: key(), expected, version, row: self.head.row(true, 0) }.into();
+        let mut write = Write { key: key(), expected, version, row: self.head.row(0) }.into();
         edit(&mut write);
         self.world
             .ledger

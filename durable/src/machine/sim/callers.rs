@@ -58,10 +58,9 @@ impl World {
         let Some(from) = self.any_node() else { return };
         let (number, key) = self.nodes.get_mut(&from).unwrap().numbers.begin(to);
         let op = op(key);
-        let is_strict = self.chance(20);
         let purpose = Purpose::Call(number, self.ledger.asked(self.now, to, &op));
         let is_brief = matches!(op, Op::Erase { .. });
-        self.begin(from, to.clone(), Request { is_strict, is_brief, ..Request::new(to.id.clone(), op) }, purpose);
+        self.begin(from, to.clone(), Request { is_brief, ..Request::new(to.id.clone(), op) }, purpose);
     }
 
     pub(super) fn deliver(&mut self, from: Boot, sender: Address, delivery: Delivery) {

@@ -75,13 +75,13 @@ impl World {
             self.change_control(|control| control.hold_maintenance(token, Maintenance::Backup));
         }
 
-        Held::new(token, self.kind_names(), Vec::new(), Bytes::new(), true)
+        Held::new(token, self.kind_names(), Vec::new(), Bytes::new())
     }
 }
 
 impl Children<DurableError> for Operator<'_> {
-    fn kinds(&self) -> impl Future<Output = Answer<Option<Vec<String>>>> {
-        ready(Ok(Some(self.world().kind_names())))
+    fn kinds(&self) -> impl Future<Output = Answer<Vec<String>>> {
+        ready(Ok(self.world().kind_names()))
     }
 
     /// Each page has one child.

@@ -29,8 +29,7 @@ impl World {
             let record = world.setting.config.sizes.record;
             let has_requests = world.setting.has_requests;
             // Without rows a receiver would keep a large reply in its head for a day.
-            let has_rows = world.setting.has_rows && !world.setting.is_held_back;
-            let reply_bytes = if has_rows { record / 5 * 4 } else { 0 };
+            let reply_bytes = if world.setting.has_rows { record / 5 * 4 } else { 0 };
             let handler = Script { panics: world.pick(&[0, 1, 2]), reply_bytes, ..Script::default() };
             let script = Script {
                 state_bytes: world.pick(&[0, 0, 0, record / 2, record / 4 * 3]),

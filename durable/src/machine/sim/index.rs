@@ -38,12 +38,12 @@ impl World {
         for address in self.setting.children.clone() {
             let key = self.setting.config.key(&address);
             let kind = &self.setting.config.kinds[address.kind];
-            let is_enabled = kind.index_version > 0 && !self.setting.is_held_back;
+            let is_enabled = kind.index_version > 0;
             let is_outdated = |head: &Record| head.index.as_ref().is_none_or(|index| index.version() != LATEST);
             let Some(head) = self.store.record(&key).filter(|head| is_enabled && is_outdated(head)) else { continue };
             let Some(index) = head.state.as_ref().map(|state| index(LATEST, stamp(&state.bytes))) else { continue };
 
-            let row = Record { index: Some(index.clone()), ..head }.row(true, 0);
+            let row = Record { index: Some(index.clone()), ..head }.row(0);
             let head = Write {
                 expected: self.store.version(&key),
                 key,

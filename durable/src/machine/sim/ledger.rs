@@ -59,8 +59,6 @@ pub(super) struct Ledger {
     /// Until when work may be late because a wrong clock has scheduled it.
     skewed_until: u64,
     has_wrong_clocks: bool,
-    /// Whether the run begins with senders that cannot park.
-    has_old_senders: bool,
 }
 
 #[derive(Clone, Default)]
@@ -168,7 +166,6 @@ impl Ledger {
             calm_at: 0,
             skewed_until: 0,
             has_wrong_clocks: setting.has_wrong_clocks,
-            has_old_senders: setting.is_held_back,
         }
     }
 

@@ -50,7 +50,7 @@ impl World {
     }
 
     fn change_limits(&mut self) {
-        if self.setting.is_held_back || self.now < self.weather.no_writes_until {
+        if self.now < self.weather.no_writes_until {
             return;
         }
 
@@ -66,7 +66,7 @@ impl World {
 
     /// Ends the pauses. Rates and concurrencies stay.
     pub(super) fn resume_activities(&mut self) {
-        if self.setting.has_requests && !self.setting.is_held_back {
+        if self.setting.has_requests {
             self.change_control(|control| {
                 for policy in &POLICIES {
                     control.change_limits(policy.name, |it| it.is_paused = false);

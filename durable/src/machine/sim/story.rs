@@ -33,8 +33,6 @@ pub(super) struct Setting {
     /// Whether children run activities and ask each other.
     pub(super) has_requests: bool,
     pub(super) has_wrong_clocks: bool,
-    /// Whether an old node still keeps the hub from format 3.
-    pub(super) is_held_back: bool,
     /// Whether callbacks have stopped failing, and making further work.
     pub(super) is_mended: bool,
 }
@@ -57,7 +55,6 @@ impl Setting {
     pub(super) fn draw(random: &mut ChaCha12Rng, has_indexes: bool, has_requests: bool) -> Self {
         let has_rows = random.random_bool(0.8);
         let has_wrong_clocks = random.random_bool(0.3);
-        let is_held_back = random.random_bool(0.25);
         let mut pick = |choices: &[usize]| choices[random.random_range(..choices.len())];
         let kinds = ["a", "b", "c"].into_iter().take(pick(&[1, 2, 2, 3])).map(|name| KindConfig {
             name,
@@ -121,7 +118,6 @@ impl Setting {
             has_rows,
             has_requests,
             has_wrong_clocks,
-            is_held_back,
             is_mended: false,
         }
     }
@@ -145,12 +141,12 @@ impl World {
         let mut backup = None;
         let chapters = self.draw(2..=4);
         for chapter in 0..chapters + u64::from(self.gathers_replies) {
-            if !self.setting.is_held_back && self.chance(25) {
+            if self.chance(25) {
                 self.begin_work();
                 backup = Some(self.back_up());
             }
 
-            if chapter < chapters || self.setting.is_held_back {
+            if chapter < chapters {
                 self.burst();
             } else {
                 let span = self.gather_replies();
@@ -172,7 +168,6 @@ impl World {
                 self.export_at_work();
             }
             self.quiet_span();
-            self.setting.is_held_back &= self.chance(50);
         }
         self.wind_up();
     }
@@ -259,7 +254,7 @@ impl World {
         let other = self.any_child();
         self.weather.store_latency = self.pick(&[2, 20, 200]);
 
-        let may_spill = self.setting.has_rows && !self.setting.is_held_back;
+        let may_spill = self.setting.has_rows;
         let span = match self.draw(0..=19) {
             0 => return self.drip(hot, other),
             1 => return self.alarm_storm(hot.kind),
@@ -556,9 +551,7 @@ impl World {
                 self.restart(scan_every);
             }
             1 => {
-                // A message that cannot be parked is only safe while its receiver remembers the sender.
-                let longest = if self.setting.is_held_back { 10 * HOUR } else { 40 * DAY };
-                let span = self.pick(&[5 * MINUTE, 2 * HOUR, longest]);
+                let span = self.pick(&[5 * MINUTE, 2 * HOUR, 40 * DAY]);
                 self.begin_work();
                 self.weather.no_reads_until = self.now + span;
                 self.weather.no_writes_until = self.now + span;
@@ -574,7 +567,6 @@ impl World {
 
     fn wind_up(&mut self) {
         self.setting.is_mended = true;
-        self.setting.is_held_back = false;
         self.restart(6 * HOUR);
 
         for round in 0.. {

@@ -29,8 +29,7 @@ impl World {
         self.pass(SECOND);
         let has_sent = self.ledger.turns(from) > before[0];
         self.pass(BOUND);
-        // Before rows are enabled, a receiver may refuse the turn.
-        let is_late = is_calm && has_sent && !self.setting.is_held_back && self.ledger.turns(quick) == before[1];
+        let is_late = is_calm && has_sent && self.ledger.turns(quick) == before[1];
         check!("stranger", !is_late, "a message from {from:?} to {quick:?} waits behind other receivers");
 
         self.pass(30 * SECOND);

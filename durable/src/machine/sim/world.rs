@@ -18,7 +18,7 @@ use super::store::Store;
 use super::story::{Setting, Weather};
 use super::{MINUTE, SECOND};
 use crate::machine::repeat::Numbers;
-use crate::machine::{Address, CallId, Control, Controller, Effect, Host, Input, Maintenance, Mark, Now, Ticket};
+use crate::machine::{Address, CallId, Control, Controller, Effect, Host, Input, Maintenance, Now, Ticket};
 use crate::record::AttemptId;
 use crate::store::{Version, Written};
 
@@ -278,13 +278,11 @@ impl World {
     /// Reads the control record, writes it if that is due, and obeys it, as `tasks::control` does.
     fn probe(&mut self, boot: Boot) {
         let now = self.clock(boot);
-        let mark = if self.setting.is_held_back { Mark::Plain } else { Mark::Six };
         let controller = &mut self.nodes.get_mut(&boot).unwrap().controller;
         controller.loaded(now, self.store.load(&controller.read()), |_| true);
 
-        let is_due = controller.is_due(now) || controller.control().is_some_and(|control| control.mark() < mark);
-        if is_due && self.now >= self.weather.no_writes_until {
-            self.write_control(boot, |control| control.raise(mark));
+        if controller.is_due(now) && self.now >= self.weather.no_writes_until {
+            self.write_control(boot, |_| {});
         }
 
         let controller = &self.nodes[&boot].controller;
@@ -374,8 +372,7 @@ impl World {
             Effect::Refer(address, permit, attempted) => self.refer(boot, address, permit, attempted),
             Effect::Publish(address, before, events) => self.ledger.published(&address, before, &events),
             Effect::Writing(version, turns) => {
-                let settings = self.nodes[&boot].host.settings();
-                let has_rows = settings.has_rows && settings.may_extend();
+                let has_rows = self.nodes[&boot].host.settings().has_rows;
                 let wall_ms = self.clock(boot).wall_ms;
                 self.ledger.writing(version, turns, has_rows, wall_ms);
             }

@@ -1,4 +1,4 @@
-//! Rejections beside older nodes, and at their bound.
+//! Rejected messages, and their bound.
 
 use super::*;
 use crate::record::rejection::labelled;
@@ -18,7 +18,6 @@ impl Bench {
             it.sizes.record = 8_000;
             it.kinds[0].handles_rejections = handles_rejections;
         });
-        bench.input(Input::Settings(Settings { mark: Mark::Six, ..Settings::default() }));
 
         let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
         for _ in 0..2 {
@@ -91,25 +90,22 @@ fn a_rejected_ask_that_has_timed_out_needs_no_operator() {
 }
 
 #[test]
-fn only_a_true_rejection_of_a_new_sender_fails_at_once() {
-    for (knows_rejections, ran, stop) in [
-        (true, Ran::Rejected("no".into()), Some(Stop::Failed)),
-        (true, Ran::Failed(labelled("no")), Some(Stop::Failing(5_000))),
-        (false, Ran::Rejected("no".into()), None),
-    ] {
+fn only_a_true_rejection_fails_at_once() {
+    for (ran, stop) in [(Ran::Rejected("no".into()), Stop::Failed), (Ran::Failed(labelled("no")), Stop::Failing(5_000))]
+    {
         let mut bench = Bench::new(|_| {});
         bench.wake("a");
 
         let to = Receiver { kind: "k".into(), id: address("a").id };
-        let batch = Batch { may_park: true, knows_rejections, ..Batch::default() };
+        let batch = Batch::default();
         let request = Delivery { to, sender: 1, first: (0, Bytes::new()), batch }.request();
         bench.input(Input::Call(0, 1, Request { wait_ms: 1_000, ..request }));
         bench.input(Input::Ran(address("a"), ran));
         bench.written(&["a"], &Written::Done);
-        assert_eq!(bench.dropped(), usize::from(stop.is_none()));
+        assert_eq!(bench.dropped(), 0);
 
         let Some(Effect::Answer(1, Answer::Delivered(receipt))) = bench.effects.pop() else { panic!("no receipt") };
-        assert_eq!(receipt.stop.map(|(stop, _)| stop), stop);
+        assert_eq!(receipt.stop.map(|(stop, _)| stop), Some(stop));
     }
 }
 

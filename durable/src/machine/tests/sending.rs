@@ -117,7 +117,7 @@ fn waiting_senders_of_one_kind_leave_wake_ups_to_another() {
 }
 
 #[test]
-fn a_sender_with_a_plain_record_backs_off_although_it_sleeps() {
+fn a_sender_backs_off_although_it_sleeps() {
     let mut record = Record::default();
     record.apply(send("b", 1), 0, || 1);
     record.outbox.resend.at_ms = 60_000;
@@ -125,14 +125,14 @@ fn a_sender_with_a_plain_record_backs_off_although_it_sleeps() {
     let pauses = [(); 3].map(|()| {
         let mut bench = Bench::new(|_| {});
         bench.query(1, "a");
-        bench.loaded(&["a"], &Loaded::Found(STORED, record.encode(false)));
+        bench.loaded(&["a"], &Loaded::Found(STORED, record.encode()));
 
         let stop = Some((Stop::Refused, "no".into()));
         bench.input(Input::Delivered(address("a"), bench.last_delivery(), Receipt { applied: 0, stop, reply: None }));
         let body = bench.last_write().row.unwrap().body;
-        assert!(body.starts_with(b"PHD\x01"));
-
         record = Record::decode(&body).unwrap();
+        // The next host begins at the same time as this one, so end the pause.
+        record.outbox.messages.get_mut(&0).unwrap().retry.at_ms = 0;
         record.outbox.resend.at_ms - bench.now.wall_ms
     });
     assert_eq!(pauses, [5_000, 10_000, 20_000]);

@@ -126,7 +126,7 @@ fn all_stripes_share_the_permits_of_an_activity() {
         let input = Input::Call(0, call, Request { wait_ms: 1_000, ..request });
         bench
             .effects
-            .extend(run_to_end(&bench.host, bench.now, input, &Loaded::Found(STORED, record.encode(true))));
+            .extend(run_to_end(&bench.host, bench.now, input, &Loaded::Found(STORED, record.encode())));
     }
     assert_eq!(bench.take().iter().filter(|effect| effect.starts_with("attempt")).count(), 2);
     assert_eq!(bench.host.permits().collect::<Vec<_>>(), [PermitUsage { name: "pay", taken: 2, queued: 38 }]);

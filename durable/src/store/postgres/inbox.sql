@@ -35,7 +35,7 @@ DECLARE
     itself regprocedure := $name$@.process_hub_send(text, text, text, text, text)$name$;
     problem text := CASE
         WHEN NOT EXISTS (SELECT FROM @.process_hub_inboxes h WHERE h.hub = hub COLLATE "C") THEN
-            format('the hub %L has no inbox here: correct the name, or start its nodes, which need protocol 6', hub)
+            format('the hub %L has no inbox here: correct the name, or start its nodes', hub)
         WHEN (octet_length(kind) BETWEEN 1 AND 64 AND kind COLLATE "C" !~ '[^A-Za-z0-9._-]') IS NOT TRUE THEN
             'the kind is invalid: give 1 to 64 letters, digits, -, _ or .'
         WHEN (octet_length(id) BETWEEN 1 AND 256 AND id COLLATE "C" !~ E'[\\x01-\\x1f\\x7f]') IS NOT TRUE THEN

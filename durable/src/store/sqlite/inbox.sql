@@ -11,7 +11,7 @@ CREATE TRIGGER process_hub_sending INSTEAD OF INSERT ON process_hub_send BEGIN
     /* Version 2. */
     SELECT CASE
         WHEN NOT EXISTS (SELECT 1 FROM process_hub_inboxes WHERE hub = new.hub) THEN
-            RAISE(ABORT, 'process_hub_send: the hub has no inbox here: correct the name, or start its nodes, which need protocol 6')
+            RAISE(ABORT, 'process_hub_send: the hub has no inbox here: correct the name, or start its nodes')
         WHEN typeof(new.id) = 'real' OR typeof(new.key) = 'real' AND CAST(CAST(new.key AS TEXT) AS REAL) <> new.key THEN
             RAISE(ABORT, 'process_hub_send: the id or the key is a floating-point number: bind it as text')
         WHEN instr(CAST(new.kind || new.id || coalesce(new.key, '') AS BLOB), x'00')

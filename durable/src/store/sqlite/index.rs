@@ -1,7 +1,7 @@
 //! The index in SQLite tables.
 //!
 //! `process_hub_indexed` has the index version of each child that is not deleted. It cannot be a column of the heads,
-//! since older releases insert those by position. Triggers add and remove its rows, whichever release writes the head.
+//! since that table's columns are fixed. Triggers add and remove its rows.
 
 use futures_util::future::BoxFuture;
 use rusqlite::{Connection, ToSql, params};

@@ -60,10 +60,10 @@ enum Problem {
     Dropped,
     Report,
     NearlyFull,
-    KeyReused,
     RolledBack,
     InboxRetry,
     Inbox,
+    Erasure,
     /// Stays last, because its number gives the count.
     OtherRelease,
 }
@@ -155,9 +155,7 @@ impl Reporter {
             }
             Note::Unreadable(Refusal { why, text: error }) => {
                 if let Some(remedy) = unreadable_remedy(*why) {
-                    // Finding `record_unreadable` (error): for two minutes after a child could not be loaded. While a
-                    //   member speaks an [older protocol](../operate/older-builds.md), the remedy
-                    //   is to upgrade or stop that member
+                    // Finding `record_unreadable` (error): for two minutes after a child could not be loaded
                     report("record_unreadable", RECORD_LASTS, &format!("cannot be loaded: {error}"), remedy);
                 }
 
@@ -176,18 +174,7 @@ impl Reporter {
                     crate::log::warn!(target: LOG, %hub, kind, id, problem, times, "the record of a durable child is more than half full");
                 }
             }
-            Note::KeyReused(key) => {
-                meters.count(Count::ReusedKeys);
-                let problem = "has ignored a call whose key was used for another message";
-                // Finding `key_reused` (warning): for two minutes after a call got the reply to another message under
-                //   the same [key](../durable/durable.md#keys)
-                report("key_reused", RECORD_LASTS, problem, "give each call a key of its own, or use `call_strict`");
-
-                if let Some(times) = self.times(Problem::KeyReused, now) {
-                    let key = key.as_str();
-                    crate::log::warn!(target: LOG, %hub, kind, id, key, times, "a key was reused for another message, which was not handled");
-                }
-            }
+            Note::KeyReused => meters.count(Count::ReusedKeys),
             Note::Undelivered(to, error) => {
                 meters.count(Count::DeliveryFailures);
                 if let Some(times) = self.times(Problem::Send, now) {
@@ -313,7 +300,7 @@ fn unreadable_remedy(why: Why) -> Option<&'static str> {
 /// The part of a decoder's error that names a method or a field. The rest may quote a user's data.
 fn misfit_cause(error: &str) -> &str {
     let unquoted = error.split('"').next().unwrap_or_default();
-    let start = ["unknown variant `", "unknown field `", "missing field `"]
+    let start = ["unknown variant `", "unknown field `", "missing field `", "its sender requires "]
         .into_iter()
         .find_map(|it| unquoted.find(it));
     start
@@ -336,21 +323,38 @@ impl Reporter {
         DurableError::new(ErrorKind::Newer, text)
     }
 
-    /// Reports a turn that drops a stored field or variant. A refusal would stop a release that has removed it on purpose.
+    /// Reports a turn that drops a stored field or variant, which an operator has retired.
     pub(crate) fn erased(&self, now: Time, address: &Address, part: &str) {
         let Self { hub, names, meters, vitals, erased, .. } = self;
         let kind = names[address.kind];
         let id = address.id.as_str();
-        let problem = format!("{kind} `{id}` has lost {part}, which this release does not know");
-        let remedy = "unless this release has removed that part on purpose, upgrade or stop the node; raise `VERSION` \
-                      in a release that uses a new field";
+        let problem = format!("{kind} `{id}` has lost {part}, which a label retires");
+        let remedy =
+            "list the name in the kind's `RETIRED_FIELDS`, or run a release that knows it; then remove the label";
         meters[address.kind].count(Count::ErasedValues);
 
         // Finding `values_erased` (warning): for an hour after a turn dropped a stored field or variant that
-        //   [its release does not know](../durable/recipe-state.md)
+        //   [a label retires](../durable/recipe-state.md#remove-a-field)
         vitals.report(now, ERASED_LASTS, Symptom::new("values_erased", kind, &problem, remedy));
         if let Some(times) = lock(erased).happened(now) {
             crate::log::warn!(target: LOG, %hub, kind, id, part, times, remedy, "a turn erases a value that this release does not know");
+        }
+    }
+
+    /// Reports a turn that was refused, because it would erase a stored field or variant.
+    pub(crate) fn erasure_refused(&self, now: Time, address: &Address, refusal: &str) {
+        let hub = &self.hub;
+        let kind = self.names[address.kind];
+        let id = address.id.as_str();
+        let (problem, remedy) = refusal.split_once(": ").unwrap_or((refusal, ""));
+
+        // Finding `fields_unknown` (error): for two minutes after a turn was refused, because it would erase a stored field
+        //   or variant that [its release does not know](../durable/recipe-state.md)
+        let symptom =
+            Symptom::new("fields_unknown", kind, &format!("{kind} `{id}` is refused, since {problem}"), remedy);
+        self.vitals.report(now, RECORD_LASTS, symptom);
+        if let Some(times) = self.times(Problem::Erasure, now) {
+            crate::log::error!(target: LOG, %hub, kind, id, problem, remedy, times, "a durable child refuses its turns");
         }
     }
 
@@ -437,7 +441,7 @@ impl Meters {
                 counter!("process_hub_durable_rejected_messages_total", labels.iter()),
                 // Manual: Rejected messages that could not be parked
                 counter!("process_hub_durable_dropped_messages_total", labels.iter()),
-                // Manual: Calls that got the reply to another message under the same key
+                // Manual: Calls that failed, because their key was used for another message
                 counter!("process_hub_durable_reused_keys_total", labels.iter()),
                 // Manual: Writes of records that are more than half full
                 counter!("process_hub_durable_nearly_full_writes_total", labels.iter()),

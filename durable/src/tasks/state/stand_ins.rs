@@ -4,19 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use driver::core::Time;
-use driver::core::hashing::Spread;
 use driver::core::spec::Labels;
 use driver::core::steering::NodeSteering;
 use driver::layer::Layer;
 use driver::{ChildId, NodeId, Runtime};
 use litemap::LiteMap;
-use process_hub_core::wire::STAND_INS_SINCE;
 
 use super::{Condition, Leaves, Routes};
 use crate::error::{DurableError, ErrorKind};
 use crate::locks::lock;
 use crate::machine::roster::{Placed, Roster, Seat, Server, View};
-use crate::machine::{Config, Host, Input, Mark};
+use crate::machine::{Config, Input};
 use crate::tasks::keeper::label;
 use crate::tasks::shard::Range;
 
@@ -46,7 +44,6 @@ struct Post {
 pub(crate) struct Surroundings<'a> {
     pub(crate) layer: &'a Layer,
     pub(crate) config: &'a Config,
-    pub(crate) host: &'a Host,
     pub(crate) condition: &'a Condition,
     pub(crate) leaves: &'a Leaves,
 }
@@ -64,7 +61,7 @@ impl StandIns {
     /// Chooses the server of each shard, and makes the routes and the host follow. Returns when a roster next
     /// needs a review.
     pub(crate) fn review(&self, around: Surroundings<'_>, routes: &Routes, input: impl Fn(Input)) -> Option<Time> {
-        let Surroundings { layer, config, host, condition, leaves } = around;
+        let Surroundings { layer, config, condition, leaves } = around;
         let Table { rosters, posts } = &mut *lock(&self.0);
         let hub = layer.hub();
         let now = layer.now();
@@ -76,7 +73,7 @@ impl StandIns {
         for (kind, name) in config.kinds.iter().map(|kind| kind.name).enumerate() {
             let roster = rosters.entry(kind).or_insert_with(|| Roster::new(name));
             let label = label(identity, name);
-            let view = view(layer, host.settings().mark, &label);
+            let view = view(layer, &label);
             let has_ceded = leaves.has_ceded(kind);
             for range in Range::all(config.sizes.shards_together) {
                 let Ok(shard) = range.id(name) else { continue };
@@ -129,22 +126,17 @@ impl StandIns {
 }
 
 /// The hub, for the shards that require `label`.
-pub(crate) fn view(layer: &Layer, mark: Mark, label: &str) -> View {
+pub(crate) fn view(layer: &Layer, label: &str) -> View {
     let hub = layer.hub();
     let owning = layer.owning_nodes();
-    let needed = mark.protocol();
     let steering = hub.operator().steering();
-    let protocols = hub.operator().protocols();
-    let speaks = |node: &NodeId, version| protocols.get(node).copied().unwrap_or(0) >= version;
-    let is_spread = steering.nodes.keys().all(|node| speaks(node, Spread::SINCE));
     let seat = |(node, NodeSteering { weight, labels, cordoned, .. }): (&NodeId, &NodeSteering)| {
         let can_host = owning.contains(node) && has(labels, label);
         let is_able = can_host && !cordoned;
         let seat = Seat {
             weight: if is_able { *weight } else { 0 },
-            share: if can_host && is_spread { *weight } else { 0 },
-            is_upgraded: speaks(node, STAND_INS_SINCE) && speaks(&hub.member().node, STAND_INS_SINCE),
-            is_failing: has(labels, FAILING) || !speaks(node, needed) && speaks(&hub.member().node, needed),
+            share: if can_host { *weight } else { 0 },
+            is_failing: has(labels, FAILING),
         };
 
         (node.clone(), seat)

@@ -142,7 +142,7 @@ struct Reporter {
 #[process_hub::child(kind = "watchdog")]
 impl Reporter {
     fn start(is_fenced: bool, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
-        ctx.interval(Duration::from_secs(1), || ReporterMessage::Check);
+        ctx.set_interval("check", Duration::from_secs(1), ReporterMessage::Check);
         Ok(Self { is_fenced })
     }
 

@@ -1,5 +1,5 @@
-//! Today's shop after and beside the shop of an earlier release, on SQLite. `OLD_SHOP` is the absolute path of that
-//! program, which `.ci/run old_services` builds. Without it, today's shop plays both parts.
+//! Today's shop after and beside the shop of the previous release, on SQLite. `OLD_SHOP` is the absolute path of that
+//! program, which `.ci/run upgrades` builds. Without it, today's shop plays both parts.
 
 use std::cell::Cell;
 use std::future::ready;
@@ -53,6 +53,14 @@ fn old_shop() -> String {
 /// Starts a node, and waits until its own gateway answers.
 async fn start(shop: &Shop, nodes: &mut [Process], at: usize, program: &str) {
     println!("n{at} starts as {program}");
+
+    // The old shop has the public cookie, and no flag for it.
+    nodes[at].flags.retain(|flag| !flag.starts_with("--cookie-file"));
+    if program == SHOP {
+        let file = nodes[at].dir.join("public-cookie");
+        std::fs::write(&file, process_hub::tcp::DEVELOPMENT_COOKIE).unwrap();
+        nodes[at].flags.push(format!("--cookie-file={}", file.display()));
+    }
     nodes[at].start(program);
 
     let item = Client::new([&shop.gateways[at]], TOKEN).unwrap().child("item", "tea");
@@ -67,10 +75,6 @@ async fn start(shop: &Shop, nodes: &mut [Process], at: usize, program: &str) {
 /// Starts a cluster of the old shop, and adds stock.
 async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
     let (shop, mut nodes) = Shop::prepare(count, None, |bank| server(bank, provider.clone())).await;
-    // The shop of protocol 5 lacks this flag.
-    for node in &mut nodes {
-        node.flags.retain(|flag| !flag.starts_with("--admin-port"));
-    }
     start(&shop, &mut nodes, 0, &old_shop()).await;
 
     let peers: Vec<_> = nodes
@@ -138,8 +142,6 @@ async fn todays_shop_finishes_the_orders_in_an_old_store() {
     assert!(expired.len() < ORDERS as usize, "none of the old shop's open orders is paid");
 }
 
-/// The shop of protocol 5 cuts its charges short when it leaves, so a few orders may expire. The audit checks their
-/// refunds.
 #[tokio::test]
 #[ignore = "long"]
 async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {

@@ -35,7 +35,7 @@ impl Game {
     #[call]
     async fn next_score(&mut self, spectator: Responder<u32>, ctx: &mut Context<Self>) {
         self.spectators.push(spectator);
-        ctx.send_after(std::time::Duration::ZERO, GameMessage::Add(10));
+        ctx.set_timer("add", std::time::Duration::ZERO, GameMessage::Add(10));
     }
 
     #[call]

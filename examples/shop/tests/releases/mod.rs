@@ -1,5 +1,7 @@
 //! Descriptions that earlier shops have written with `PROCESS_HUB_RECORD_RELEASE`. Never write one again.
 
+mod events;
+
 use process_hub::durable::release::{Release, Types};
 use process_hub::durable::{Log, Map};
 use shop::kinds::{Charge, Item, Ledger, Order, Refund};
@@ -24,4 +26,9 @@ fn the_shop_follows_the_release_of_protocol_7() {
 #[test]
 fn the_shop_follows_the_first_description_with_parameters() {
     release().assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/with-parameters.json"));
+}
+
+#[test]
+fn the_shop_follows_the_first_description_with_events() {
+    release().assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/with-events.json"));
 }

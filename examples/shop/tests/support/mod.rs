@@ -57,7 +57,7 @@ pub(crate) struct Process {
     pub(crate) listen: String,
     pub(crate) admin: String,
     pub(crate) flags: Vec<String>,
-    dir: PathBuf,
+    pub(crate) dir: PathBuf,
     /// `None` until the first start.
     pub(crate) child: Option<Child>,
 }

@@ -16,7 +16,6 @@ pub use crate::world::act::{Act, Decision, Declared, Operation, Restarts};
 pub use crate::world::contract::{Contract, Faults};
 pub use crate::world::mail::{Burst, MailDefect, MailSetup};
 use crate::world::quirks::Quirk;
-pub use crate::world::release::Drivers;
 
 /// The version of the JSON format of [`Decisions`].
 const FORMAT: u32 = 1;
@@ -29,7 +28,7 @@ pub struct Decisions {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub guards: String,
     /// The oracle that the run violates, if any.
-    #[serde(default, deserialize_with = "crate::oracles::aliases::deserialize")]
+    #[serde(default)]
     pub violates: Option<String>,
     /// The simulated cluster and its settings.
     pub setup: Setup,

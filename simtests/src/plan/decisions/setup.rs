@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub_core::config::{HubConfig, MembershipConfig};
+use process_hub_core::config::{HubConfig, MembershipConfig, spell_out_stored};
 use serde::{Deserialize, Serialize};
 
-use crate::base::names::{address, alias, hub_id};
+use crate::base::names::{address, alias, hub_without_handover};
 use crate::base::random::{Purpose, Random};
 use crate::base::{SECOND, custom, host_name};
 use crate::oracles::bounds::{Bounds, bounds};
@@ -14,7 +14,6 @@ use crate::plan::drill::Drill;
 use crate::plan::{ALTER_HANDLER_TIMEOUT, node_configs};
 use crate::world::contract::Contract;
 use crate::world::host::Clock;
-use crate::world::release::Drivers;
 use crate::world::{NetFaults, World, WorldConfig};
 
 /// A host's clock.
@@ -76,7 +75,7 @@ pub struct Setup {
     /// Whether relayed messages arrive on time, so that the oracles treat relayed peers like directly linked ones.
     #[serde(default)]
     pub relays: bool,
-    /// Whether some incarnations run the previous release.
+    /// Whether some incarnations speak the oldest protocol version of this build.
     #[serde(default)]
     pub two_releases: bool,
     /// The capacity of a child's mailbox, in messages; `None` for no limit.
@@ -85,9 +84,6 @@ pub struct Setup {
     /// How the drivers treat mailboxes.
     #[serde(default)]
     pub mail: super::MailSetup,
-    /// How the drivers end a move.
-    #[serde(default)]
-    pub drivers: Drivers,
     /// Whether each node has a second hub.
     #[serde(default)]
     pub neighbour: bool,
@@ -155,7 +151,6 @@ impl Setup {
             clocks,
             delay: 500,
             dial_timeout: SECOND,
-            drivers: Drivers::Confirming,
             prompt: true,
             long_quiet: true,
             ..Self::default()
@@ -192,12 +187,12 @@ impl Setup {
         self.world_config().map(drop)
     }
 
-    /// Builds the hub's configuration from `settings`, and computes its time bounds.
+    /// Builds the hub's configuration from `settings`, which are stored text, and computes its time bounds.
     fn hub(&self, settings: &BTreeMap<String, String>) -> Result<(HubConfig, Bounds), String> {
-        let mut hub = HubConfig::new(hub_id());
+        let mut hub = hub_without_handover();
         for (field, value) in settings {
             if !custom::parse_field(&mut hub, field, value) {
-                hub.set(field, value).map_err(|error| error.to_string())?;
+                hub.set(field, &spell_out_stored(value)).map_err(|error| error.to_string())?;
             }
         }
 
@@ -215,19 +210,11 @@ impl Setup {
             bounds.converge += 2 * ALTER_HANDLER_TIMEOUT;
         }
 
-        if self.drivers != Drivers::Plain {
-            bounds.converge += MAX_RETRY_PAUSE;
-        }
+        bounds.converge += MAX_RETRY_PAUSE;
 
         bounds.mutex &= !self.overlong;
         if self.disks {
             bounds.converge += u64::try_from(hub.recovery_grace.as_micros()).unwrap_or(u64::MAX);
-        }
-
-        if self.relays && self.two_releases && bounds.lease > 0 {
-            // Allow extra time: a relaying node on the older release cannot forward a query about a child's kept state,
-            // so the node that asks waits for an answer that never comes.
-            bounds.converge += 30 * crate::base::SECOND;
         }
 
         Ok((hub, bounds))
@@ -298,14 +285,12 @@ impl Setup {
         world.net_faults = NetFaults { jitter: self.jitter, uses_codec: self.codec, ..NetFaults::default() };
         world.has_alter_handlers = self.altering;
         world.breakages.max_failures = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
-        world.drivers = self.drivers;
         world.has_disks = self.disks;
         world.disks_lag = self.disks_lag;
         world.clocks_jump = self.clocks_jump;
         world.slow_disks = self.part.is_some();
 
         world.two_releases = self.two_releases;
-        world.observer.truth.older_release = self.two_releases;
         world.has_second_hub = self.neighbour;
         world.frame_gap = self.apart;
         world.has_lasting_steering = self.steered;

@@ -1,7 +1,7 @@
 //! Wrong histories of places, leavers and orders, each beside a right one.
 
 use process_hub_core::Node;
-use process_hub_core::config::NodeConfig;
+use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::driver::Effects;
 use process_hub_core::steering::Steer;
 
@@ -113,7 +113,7 @@ fn order_outlasts_a_restart() {
         trace.see(&Seen::Booted { host: 0, member: &member(0) });
         trace.see(&Seen::Input { host: 0, input: &Input::Disk { hub: hub_id(), last: Some(state.clone()) } });
         trace.request(0, open());
-        trace.see(&Seen::Configured { host: 0, config, protocol: 5, ppm: 0 });
+        trace.see(&Seen::Configured { host: 0, config, ppm: 0 });
         assert_eq!(trace.has_fired("OBEYED"), fires);
     }
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Phase;
-use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::config::Partition;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
@@ -23,7 +23,7 @@ use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
 
 use super::{Proofs, STEPS};
-use crate::base::names::{child_id, counter_kind, hub_id, node_name};
+use crate::base::names::{child_id, counter_kind, hub_id, hub_without_handover, node_name};
 use crate::base::{HostId, SECOND};
 use crate::oracles::bounds::Bounds;
 use crate::oracles::seen::{Seen, StepSize, Violation};
@@ -74,9 +74,9 @@ impl Trace {
     }
 
     fn configure(&mut self, host: HostId, track_max_size: bool) {
-        let mut config = HubConfig::new(hub_id());
+        let mut config = hub_without_handover();
         config.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size };
-        self.see(&Seen::Configured { host, config: &config, protocol: 5, ppm: 0 });
+        self.see(&Seen::Configured { host, config: &config, ppm: 0 });
     }
 
     /// Ends a step that installs this view.
@@ -292,7 +292,7 @@ fn copy_resumes_only_with_a_new_token_after_its_standby_has_ended() {
 fn state_is_given_once() {
     for why in [StateUse::Handover, StateUse::Merge { token: token(1) }] {
         let mut trace = Trace::new();
-        trace.see(&Seen::Configured { host: 0, config: &HubConfig::new(hub_id()), protocol: 5, ppm: 0 });
+        trace.see(&Seen::Configured { host: 0, config: &hub_without_handover(), ppm: 0 });
 
         let id = child_id(1);
         let effect = &Effect::GiveState {

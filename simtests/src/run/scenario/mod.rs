@@ -41,7 +41,7 @@ pub use self::load::Load;
 pub use self::staggered::StaggeredJoins;
 pub use self::traffic::{Cost, traffic_table};
 use crate::base::HostId;
-use crate::base::names::{address, counter_kind, hub_id};
+use crate::base::names::{address, counter_kind, hub_id, hub_without_handover};
 use crate::oracles::bounds::bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen};
@@ -49,7 +49,6 @@ use crate::oracles::truth::Instance;
 use crate::oracles::{Observer, ledger};
 use crate::plan::node_configs;
 use crate::world::host::Clock;
-use crate::world::release::Drivers;
 use crate::world::{World, WorldConfig};
 
 const DIAL_TIMEOUT: u64 = 1_000_000;
@@ -104,7 +103,7 @@ impl Cluster {
 
     /// Like [`Cluster::unbooted`], with a frame's `delay` and the `dial_timeout` in microseconds.
     fn unbooted_on_network(nodes: usize, delay: u64, dial_timeout: u64, settings: impl FnOnce(&mut HubConfig)) -> Self {
-        let mut hub = HubConfig::new(hub_id());
+        let mut hub = hub_without_handover();
         hub.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(2) };
         settings(&mut hub);
 
@@ -124,7 +123,6 @@ impl Cluster {
         let mut world = World::new(config, Observer::new(nodes, bounds));
         world.trace.is_hashing = false;
         world.keep_replies = true;
-        world.drivers = Drivers::Confirming;
         Self { world, version: 0 }
     }
 

@@ -9,14 +9,8 @@ use super::{Cluster, id};
 use crate::base::names::hub_id;
 
 const ALWAYS: u32 = 1_000_000;
-use crate::world::release::Drivers;
 
 impl Cluster {
-    /// The nodes that boot from now on have drivers that do not confirm serving.
-    pub fn use_plain_drivers(&mut self) {
-        self.world.drivers = Drivers::Plain;
-    }
-
     /// Asks `node` to migrate a child to `to`, and waits for the answer.
     ///
     /// # Errors

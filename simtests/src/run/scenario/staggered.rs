@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::request::{StartOptions, StartOutcome};
@@ -10,7 +9,7 @@ use process_hub_core::request::{StartOptions, StartOutcome};
 use super::load::DIAL_TIMEOUT;
 use super::{Cluster, micros};
 use crate::base::HostId;
-use crate::base::names::{hub_id, node_name};
+use crate::base::names::{hub_without_handover, node_name};
 
 /// The nodes that run before the joins. They make a large hub, whose nodes hold marks.
 const MEMBERS: usize = 10;
@@ -77,7 +76,7 @@ impl StaggeredJoins {
 impl Run {
     fn new(joins: usize, round_trip: Duration) -> Self {
         let mut cluster = Cluster::unbooted_on_network(MEMBERS + joins, micros(round_trip) / 2, DIAL_TIMEOUT, |hub| {
-            *hub = HubConfig::new(hub_id());
+            *hub = hub_without_handover();
         });
         for joiner in MEMBERS..MEMBERS + joins {
             cluster.joins(node_name(joiner).as_str(), &["n1"]);

@@ -1,4 +1,4 @@
-//! The `begin_serving` of standbys and of frozen instances, under a driver that confirms serving.
+//! The `begin_serving` of standbys and of frozen instances.
 
 use process_hub_core::ExitReason;
 use process_hub_core::driver::ChildEvent;

@@ -93,7 +93,7 @@ impl Instance {
         let fails = cx.dice.occurs(&roll, QuirkKind::CallFails, cx.child_faults.call_fails);
         self.is_handling = false;
 
-        let Queued { call, payload } = self.mailbox.pop_front()?;
+        let Queued { call, payload, .. } = self.mailbox.pop_front()?;
         let operation = operation_of(&payload);
         self.handled_count += 1;
         self.operations.push(operation);

@@ -327,7 +327,7 @@ enums! {
     }
     Rule { 0 Ring { hash }, 1 Mapping(nodes), 2 Balancer(nodes), 3 Assigned { nodes, by }, 4 Unassigned, 5 Other, }
     Obstacle {
-        0 Locked, 1 NoOwner, 2 ViewIncomplete(nodes), 3 Paused, 4 Held, 5 Occupied(node), 6 BackOff, 7 Deferred, 8 Queued,
+        0 Locked, 1 NoOwner, 2 ViewIncomplete(nodes), 3 Paused, 5 Occupied(node), 6 BackOff, 7 Deferred, 8 Queued,
         9 Starting(node), 10 Failed { node, reason }, 11 OtherSettings { node }, 12 AwaitsNode(node),
     }
 }

@@ -32,7 +32,7 @@ async fn play(node: NodeHandle) -> Result<(), Box<dyn Error + Send + Sync>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error + Send + Sync>> {
-    // The node reports slips and losses here. By default, this subscriber panics once its terminal has closed.
+    // The node logs its warnings through `tracing`. By default, this subscriber panics once its terminal has closed.
     let log = tracing_subscriber::fmt().with_writer(std::io::stderr);
     log.log_internal_errors(false).init();
 

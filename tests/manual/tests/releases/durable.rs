@@ -7,7 +7,7 @@ use process_hub::durable::store::Memory;
 use process_hub::prelude::*;
 use serde::{Deserialize, Serialize};
 
-use super::{LONG, hub, nodes, until};
+use super::{LONG, hub, ignored_arguments, nodes, until};
 
 mod first {
     use super::*;
@@ -95,6 +95,39 @@ mod second {
     }
 }
 
+/// `add` has gained a parameter that it requires.
+mod third {
+    use super::*;
+
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Stock(u32);
+
+    #[process_hub::durable(kind = "stock")]
+    impl Stock {
+        #[call]
+        fn add(&mut self, count: u32, per_box: u32) -> u32 {
+            self.0 += count * per_box;
+            self.0
+        }
+
+        #[query]
+        fn show(&self) -> (u32, u8) {
+            (self.0, 3)
+        }
+    }
+
+    #[derive(Default, Serialize, Deserialize)]
+    pub(super) struct Buyer(Option<u32>);
+
+    #[process_hub::durable(kind = "buyer")]
+    impl Buyer {
+        #[call]
+        fn order(&mut self, stock: String, ctx: &mut Turn<Self>) {
+            ctx.send::<Stock>(stock, StockMessage::Add { count: 2, per_box: 12 }).unwrap();
+        }
+    }
+}
+
 async fn shop<S: Durable, B: Durable>(node: &NodeHandle, store: &Memory) -> Hub {
     let builder = hub(node, "shop").state_store(store.clone());
     builder.durable::<S>().durable::<B>().start().await.unwrap()
@@ -167,6 +200,47 @@ async fn calls_and_queries_cross_between_the_releases() {
         assert_eq!(count, 3);
         hosts.extend((host == host_before).then_some(host));
         hosts.len() == 2
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_required_argument_is_refused_in_a_call_and_reported_in_a_stored_message() {
+    use third::{BuyerCalls as _, StockCalls as _};
+
+    let store = Memory::default();
+    let nodes = nodes().await;
+    let old = hub(&nodes[0], "shop").state_store(store.clone());
+    let old = old.durable::<first::Stock>().start().await.unwrap();
+    let new = shop::<third::Stock, third::Buyer>(&nodes[1], &store).await;
+
+    let stock = |number: u32| {
+        new.durable_ref::<third::Stock>(format!("s{number}"))
+            .unwrap()
+            .with_timeout(LONG)
+    };
+    let mut number = 0;
+    until("a child on the old node has refused a call", async || {
+        number += 1;
+        let Err(error) = stock(number).add(2, 12).await else {
+            assert_eq!(stock(number).show().await.unwrap().0, 24);
+            return false;
+        };
+
+        assert!(error.to_string().contains("requires the argument `per_box`"), "{error}");
+        assert_eq!(stock(number).show().await.unwrap().0, 0);
+        true
+    })
+    .await;
+    assert_eq!(ignored_arguments(&old), [""; 0]);
+
+    let buyer = new.durable_ref::<third::Buyer>("ann").unwrap().with_timeout(LONG);
+    until("the old node has taken a stored message", async || {
+        number += 1;
+        buyer.order(format!("s{number}")).await.unwrap();
+        ignored_arguments(&old)
+            .iter()
+            .any(|it| it.contains("the argument `per_box` of a message"))
     })
     .await;
 }

@@ -41,3 +41,15 @@ async fn until(condition: &str, mut holds: impl AsyncFnMut() -> bool) {
     };
     assert!(tokio::time::timeout(LONG, waiting).await.is_ok(), "timed out until {condition}");
 }
+
+/// The node's reports of ignored arguments.
+fn ignored_arguments(hub: &Hub) -> Vec<String> {
+    use process_hub::Runtime as _;
+
+    let layer = process_hub::layer::Layer::of(hub);
+    let symptoms = layer.vitals().symptoms(layer.now()).into_iter();
+    symptoms
+        .filter(|it| it.check == "arguments_ignored")
+        .map(|it| it.message)
+        .collect()
+}

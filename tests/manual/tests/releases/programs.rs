@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
-use process_hub::layer::{decode_request, encode};
+use process_hub::layer::{decode_request, encode, encode_request};
 use process_hub::prelude::*;
 use process_hub::release::Release;
 use process_hub::{Encoding, HubBuilder};
@@ -128,14 +128,14 @@ macro_rules! program {
                 take: |hub, id| Box::pin(async move { game(hub, id).take().await.unwrap() }),
                 write: |place, seed| match place {
                     Place::Start => encode(&args(seed), usize::MAX).unwrap().to_vec(),
-                    Place::Put => encode(&message(seed), usize::MAX).unwrap().to_vec(),
+                    Place::Put => encode_request(&message(seed), Game::__MESSAGES, usize::MAX).unwrap().to_vec(),
                 },
                 read: |place, bytes| match place {
                     Place::Start => {
-                        let ($($name),*): <Game as Child>::Args = decode_request(bytes, Game::__START).ok()?;
+                        let ($($name),*): <Game as Child>::Args = decode_request(bytes, Game::__START).ok()?.value;
                         Some(values!($($name),*))
                     }
-                    Place::Put => match decode_request(bytes, Game::__MESSAGES).ok()? {
+                    Place::Put => match decode_request(bytes, Game::__MESSAGES).ok()?.value {
                         GameMessage::Put $($content)* => Some(values!($($name),*)),
                         GameMessage::Take => None,
                     },
@@ -164,6 +164,7 @@ programs! {
     number_note: #[call] (a: u32, b: Note) => [{ a, b }];
     number_two_notes: #[call] (a: u32, b: Note, c: Note) => [{ a, b, c }];
     number_text: #[call] (a: u32, b: String) => [{ a, b }];
+    number_note_text: #[call] (a: u32, b: Note, c: String) => [{ a, b, c }];
     number_count: #[call] (a: u32, b: Option<u32>) => [{ a, b }];
     note_number: #[call] (b: Note, a: u32) => [{ b, a }];
     renamed: #[call] (z: u32) => [(z)];
@@ -190,6 +191,8 @@ programs! {
     fields_map: #[call(fields)] (a: BTreeMap<String, u32>) => [{ a }];
     tuple_number: #[call(tuple)] (a: u32) => [(a)];
     tuple_number_note: #[call(tuple)] (a: u32, b: Note) => [(a, b)];
+    tuple_number_text: #[call(tuple)] (a: u32, b: String) => [(a, b)];
+    tuple_number_text_notes: #[call(tuple)] (a: u32, b: String, c: Note, d: Note) => [(a, b, c, d)];
 }
 
 // The property test leaves these out, because `write` knows only the default encoding.

@@ -1,6 +1,7 @@
 //! The rarer forms in which a node gets the arguments of another release.
 
-use process_hub::layer::{decode_request, encode};
+use process_hub::CodecError;
+use process_hub::layer::{self, Signature, encode};
 use process_hub::prelude::*;
 use serde::{Deserialize, Serialize};
 
@@ -24,6 +25,9 @@ impl Few {
     fn kind(&mut self, r#type: Option<u8>) -> Option<u8> {
         r#type
     }
+
+    #[call]
+    fn add(&mut self, _points: u8, _times: u8) {}
 }
 
 #[derive(Default)]
@@ -39,6 +43,9 @@ impl More {
 
     #[call]
     fn kind(&mut self, #[serde(rename = "type")] _sort: Option<u8>, _note: Option<String>) {}
+
+    #[call]
+    fn add(&mut self, _points: u8, _times: u8, #[serde(default)] _bonus: u8) {}
 }
 
 /// Has a field with the name of the parameter that takes it.
@@ -51,6 +58,10 @@ struct Search {
 #[derive(Serialize, Deserialize)]
 struct Sparse {
     limit: Option<u32>,
+}
+
+fn decode_request<T: serde::de::DeserializeOwned>(bytes: &[u8], signatures: &[Signature]) -> Result<T, CodecError> {
+    layer::decode_request(bytes, signatures).map(|decoded| decoded.value)
 }
 
 #[test]
@@ -79,6 +90,13 @@ fn a_value_of_a_changed_type_is_not_taken_for_another_layout() {
     let changed = encode(&Changed::Find { filter: (), line: (), count: "many" }, usize::MAX).unwrap();
     assert!(decode_request::<FewMessage>(&changed, Few::__MESSAGES).is_err());
     assert!(decode_request::<MoreMessage>(&changed, More::__MESSAGES).is_err());
+}
+
+#[test]
+fn a_parameter_with_a_default_is_not_required() {
+    let message = MoreMessage::Add { points: 1, times: 2, bonus: 3 };
+    let more = layer::encode_request(&message, More::__MESSAGES, usize::MAX).unwrap();
+    assert!(matches!(decode_request(&more, Few::__MESSAGES), Ok(FewMessage::Add { points: 1, times: 2 })));
 }
 
 #[test]

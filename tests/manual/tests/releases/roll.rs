@@ -7,7 +7,7 @@ use process_hub::release::Release;
 use process_hub::{CodecError, NodeHandle, OldArgs};
 use serde::{Deserialize, Serialize};
 
-use super::{LONG, hub, nodes, until};
+use super::{LONG, hub, ignored_arguments, nodes, until};
 
 const TICK: Duration = Duration::from_millis(20);
 
@@ -141,6 +141,19 @@ async fn arguments_state_and_timers_follow_a_child_in_both_directions() {
         assert!(before >= 1_000 && after >= before);
         until("the interval ticks on the other node", async || score().await > after + 1).await;
     }
+
+    assert_eq!(ignored_arguments(&old), ["game `chess` has ignored the argument `reason` of a timer's message"]);
+    assert_eq!(ignored_arguments(&new), [""; 0]);
+}
+
+#[tokio::test]
+async fn a_surplus_argument_of_a_start_is_reported() {
+    let node = Node::builder("old").listen("127.0.0.1:0").start().await.unwrap();
+    let hub = hub(&node, "games").child::<first::Game>().start().await.unwrap();
+    let spec = ChildSpec::of::<second::Game>("chess", (5, Some("blitz".into()))).unwrap();
+    hub.start_child(spec).await.unwrap().unwrap();
+
+    assert_eq!(ignored_arguments(&hub), ["game `chess` has ignored argument 2 of its start"]);
 }
 
 #[tokio::test]

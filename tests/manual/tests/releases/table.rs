@@ -59,7 +59,6 @@ const CHANGES: &[(Program, Program, [Cell; 2])] = changes! {
     note => two_notes: ROLLS, ROLLS;
     map => map_note: rejected(Refused, Refused), ROLLS;
     fields_map => map_note: ROLLS, ROLLS;
-    filter => filter_note: rejected(Works, Misread), ROLLS;
     maybe_order => maybe_order_note: rejected(Misread, Works), ROLLS;
     lists => lists_list: rejected(Misread, Works), rejected(Misread, Misread);
 
@@ -70,8 +69,14 @@ const CHANGES: &[(Program, Program, [Cell; 2])] = changes! {
     number => renamed_method: rejected(Refused, Refused), ROLLS;
     renamed_method => aliased_note: rejected(Works, Refused), ROLLS;
 
+    // A node ignores a required argument only in the stored arguments of `start`.
+    none => number: rejected(Refused, Refused), rejected(Refused, Works);
+    number => number_text: rejected(Refused, Refused), rejected(Refused, Works);
+    number_note => number_note_text: rejected(Refused, Refused), rejected(Refused, Works);
+    tuple_number => tuple_number_text: rejected(Refused, Refused), rejected(Refused, Works);
+    tuple_number_text => tuple_number_text_notes: rejected(Works, Refused), ROLLS;
+
     // Other changes of the parameters.
-    number => number_text: rejected(Refused, Works), rejected(Refused, Works);
     number_note => number_count: rejected(Refused, Refused), rejected(Refused, Refused);
     number_note => note_number: ROLLS, rejected(Refused, Refused);
     two_notes => second_note: rejected(Works, Misread), rejected(Misread, Misread);

@@ -53,9 +53,13 @@ fn each_rejection_names_its_place_and_its_remedy() {
 
     rejections! {
         map => map_note: "game/message::put: a value of `a` could be confused with several arguments: keep the parameters",
+        // The marks of a call resolve this confusion, but the message of a timer has none.
+        filter => filter_note: "game/message::put: a value of `a` could be confused with several arguments",
         lists => lists_list: "game/args: a value of `a` could be confused",
         number => number_text: "game/args.b: this release needs this parameter, which the last release omits: only a last",
         number_text => number: "game/message::put.b: the last release needs this parameter",
+        number_text => number: "game/message::put.b: the last release requires this argument, so this release refuses",
+        number_note => number_note_text: "game/message::put.c: this release requires this argument, so the last release refuses",
         number => renamed_note: "game/message::put: a node finds the only argument among several by its name: keep `a` first",
         number_note => note_number: "game/args.a: this parameter is written by its position",
         number_note => number_count: "game/args.1: the last release writes text, and this release reads u32",
@@ -152,6 +156,25 @@ fn the_state_of_a_handover_is_checked() {
     let last = described(&defaulted::release());
     assert_rejected(&last, &whole::release(), "game/state.level: this release would lose");
     assert_eq!(whole::release().retired("game/state.level").check(&last), Ok(()));
+}
+
+game!(ranked(handover) { score: u32, rank: Option<u32> } {});
+game!(reranked(handover) { score: u32, rank: Option<u32> } {
+    const RETIRED_FIELDS: &[&str] = &["level"];
+});
+game!(unleveled(handover) { score: u32 } {
+    const RETIRED_FIELDS: &[&str] = &["level"];
+});
+
+#[test]
+fn a_field_for_which_a_node_refuses_the_state_must_be_retired_by_the_kind() {
+    let last = described(&defaulted::release());
+    let refused = "game/state.level: this release would lose this field, so its nodes would refuse";
+    assert_rejected(&last, &ranked::release().retired("game/state.level"), refused);
+    assert_eq!(unleveled::release().check(&last), Ok(()));
+
+    assert_rejected(&last, &reranked::release(), "game/state.level: the last release would take a new field for this");
+    assert_eq!(reranked::release().one_way("game/state.level").check(&last), Ok(()));
 }
 
 #[test]

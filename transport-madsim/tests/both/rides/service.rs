@@ -136,7 +136,7 @@ impl Ride {
         self.arrives_at = Some(ctx.wall_clock() + TRIP);
 
         if has(Bug::UnnamedTimer, ctx) {
-            ctx.send_after(TRIP, RideMessage::Arrive);
+            ctx.run_after(TRIP, Self::arrive);
         } else {
             ctx.set_timer("arrive", TRIP, RideMessage::Arrive);
         }

@@ -40,7 +40,6 @@ impl NodeBuilder {
     /// Starts the node, and runs `service` on it, such that children keep their state through a deployment. Make this
     /// the last expression of `main`. It needs the feature `leave-on-signal`.
     ///
-    /// Each hub that `service` opens gets [handover](driver::Migration::with_handover), unless the hub has replicas.
     /// A kind moves its state if its macro has the option `handover`.
     ///
     /// ```
@@ -52,8 +51,7 @@ impl NodeBuilder {
     /// async fn main() -> Result<(), Box<dyn std::error::Error>> {
     ///     let builder = Node::builder("n1");
     ///     builder.run(async |node| {
-    ///         let hub = node.hub(HubConfig::new("games".parse()?)).child::<Counter>().start().await?;
-    ///         assert!(hub.config().migration.hands_over());
+    ///         node.hub(HubConfig::new("games".parse()?)).child::<Counter>().start().await?;
     ///         // Await your server here, or `std::future::pending()`.
     ///         Ok(())
     ///     }).await
@@ -102,9 +100,8 @@ impl NodeBuilder {
         outcome.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
-    async fn start_for_run(mut self) -> Result<(NodeHandle, StopTimes), StartError> {
+    async fn start_for_run(self) -> Result<(NodeHandle, StopTimes), StartError> {
         let times = self.stop_times.with_variables(|name| std::env::var_os(name))?;
-        self.handover = true;
         Ok((self.start().await?, times))
     }
 }

@@ -44,6 +44,8 @@ struct Args {
     #[arg(long)]
     join: Vec<String>,
     #[arg(long)]
+    cookie_file: Option<String>,
+    #[arg(long)]
     awake_children: usize,
     #[arg(long)]
     max_protocol: Option<u16>,
@@ -68,6 +70,10 @@ pub(crate) async fn run<D: Durable>() -> Result<(), Box<dyn Error>> {
         .max_protocol
         .into_iter()
         .fold(node, |node, version| node.max_protocol(version));
+    let node = match args.cookie_file {
+        Some(file) => node.cookie(std::fs::read_to_string(file)?.trim()),
+        None => node,
+    };
     let node = node.join(args.join).start().await?;
 
     let store = AnyStore::from_url(&std::env::var("PROCESS_HUB_STORE")?)?;

@@ -1,4 +1,4 @@
-//! The bank without rows or stored events. `.ci/run upgrades` also builds it against the previous release.
+//! The bank without rows or stored events. `.ci/run upgrades` also builds that of the previous release.
 
 mod node;
 

@@ -243,10 +243,7 @@ impl Journal {
 
     /// Whether `report` needs this event. Filters out frequent events, such as the replies of children.
     pub(crate) fn needs_event(event: &ChildEvent) -> bool {
-        matches!(
-            event,
-            ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. } | ChildEvent::TracedState { .. }
-        )
+        matches!(event, ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. })
     }
 
     /// Logs and counts an instance's event. Call it before the core handles the event.
@@ -268,7 +265,7 @@ impl Journal {
                     hub_log.failing.record_failure(now, hub, &child, why, true);
                 }
             }
-            ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
+            ChildEvent::State { state: Ok(state), .. } => {
                 hub_log.counts.bytes_out += state.len() as u64;
                 let Some(child) = hub.child_of(sequence) else { return };
                 if state.is_empty() {

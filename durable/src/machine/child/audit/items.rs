@@ -4,8 +4,6 @@
 //! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use super::Audit;
-use crate::machine::Mark;
-use crate::machine::child::Step;
 use crate::record::rows::{Area, PREFIX};
 use crate::record::spill::{Item, is_item, is_queued};
 use crate::record::{Record, decode_value};
@@ -38,7 +36,7 @@ impl Audit {
     }
 
     /// Adds the known items to the head of a write.
-    pub(super) fn with_items(&mut self, mut head: Record, write: &RowWrite, step: &Step<'_>) -> Record {
+    pub(super) fn with_items(&mut self, mut head: Record, write: &RowWrite) -> Record {
         let removed = write.removals.iter().map(|key| (key, None));
         let changed = removed.chain(write.puts.iter().map(|put| (&put.key, Some(&put.value))));
         for (key, value) in changed.filter(|(key, _)| is_item(&key[PREFIX..])) {
@@ -46,8 +44,6 @@ impl Audit {
         }
         self.is_over |= self.items.len() > MOST_ITEMS;
 
-        let is_allowed = step.shared.settings.mark >= Mark::Six || self.head().spilled.is_some();
-        rule!(96, head.spilled.is_none() || is_allowed, "a node of protocol 5 could not read {:?}", head.spilled);
         rule!(96, head.spilled.is_none() || head.queues_size() == 0, "a head has items beside those in rows");
 
         for (key, item) in self.items.iter().filter_map(|(key, item)| Some((key, item.as_ref()?))) {

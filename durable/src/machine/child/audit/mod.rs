@@ -26,7 +26,7 @@ use self::writes::{Changes, Fate};
 use super::{Call, Child, Event, Step};
 use crate::machine::{CallId, Delivery, Effect, Job, Launch, Ran, Work};
 use crate::record::spill::Item;
-use crate::record::{AttemptId, Pending, Receiver, Record, RequestId, Stage, millis};
+use crate::record::{AttemptId, Outcome, Pending, Receiver, Record, RequestId, Stage, millis};
 use crate::simulation::{Applied, CallName, Cause};
 use crate::store::{Loaded, RowWrite, Version, Write, Written};
 use crate::wire::{Answer, Op, Receipt, Stop, Why};
@@ -77,6 +77,8 @@ struct OpenCall {
     needs: (u64, u8),
     /// For a call to an existing child only, the request that must confirm the child's absence.
     absence: Option<u64>,
+    /// The first request after the call's arrival, which must confirm an answer that is not stored.
+    proof: u64,
     has_turn: bool,
 }
 
@@ -222,7 +224,18 @@ impl Audit {
         let deadline = call.deadline;
         let keep_ms = call.batch.as_ref().map_or(0, |batch| batch.keep_ms);
         let absence = call.must_exist.then_some(self.sent + 1);
-        let open = OpenCall { name, deadline, is_cached, keep_ms, attempt, needs, absence, has_turn: false };
+        let proof = self.sent + 1;
+        let open = OpenCall {
+            name,
+            deadline,
+            is_cached,
+            keep_ms,
+            attempt,
+            needs,
+            absence,
+            proof,
+            has_turn: false,
+        };
         self.calls.insert(call.id, open);
     }
 
@@ -332,7 +345,11 @@ impl Audit {
             }
             Answer::Delivered(Receipt { stop: Some((Stop::Refused | Stop::Unanswered, _)), .. }) => {}
             Answer::Done(_) | Answer::Delivered(_) => {
-                let (request, rule) = call.needs;
+                let is_named = matches!(call.name, Some(CallName::Named(_)));
+                let (request, rule) = match (answer, call.needs) {
+                    (Answer::Done(Outcome::Failed(_)), (_, 1)) if is_named => (call.proof, 11),
+                    (_, needs) => needs,
+                };
                 let is_confirmed = call.is_cached || request <= self.confirmed;
                 invariant!(is_confirmed, "rule {rule}: the answer to {call:?} does not wait for the store");
             }
@@ -418,7 +435,7 @@ impl Audit {
             let is_early = number == first.0 && fate(number).is_none() && sent.retry.wait_ms(step.now.wall_ms) > 0;
             rule!(34, !is_early, "{sent:?} is delivered before its retry time");
             rule!(35, batch.keep_ms / 2 >= sent.until_ms.saturating_sub(expiry_ms), "the receiver may forget {sent:?}");
-            rule!(45, !batch.may_park || !(1..=expiry_ms).contains(&sent.until_ms), "{sent:?} is delivered too late");
+            rule!(45, !(1..=expiry_ms).contains(&sent.until_ms), "{sent:?} is delivered too late");
             rule!(65, asks.contains(&number) == (batch.is_ask && number == last), "{sent:?} would get the wrong reply");
         }
         rule!(1, carried.next().is_none() && *sender == head.outbox.sender, "a message to {to:?} is not stored");
@@ -470,7 +487,7 @@ impl Audit {
             Ok(record) => record.unwrap_or_default(),
             Err(refusal) => panic!("invariant violated: a written head cannot be read: {}", refusal.text),
         };
-        let record = self.with_items(record, write, step);
+        let record = self.with_items(record, write);
         self.next.reported.extend(self.calls.values().filter_map(|call| call.attempt));
 
         let begun = self.next.check(self.head(), &record, write, &self.unstarted, step);

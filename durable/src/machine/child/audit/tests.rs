@@ -13,7 +13,7 @@ use crate::machine::batcher::Batcher;
 use crate::machine::child::Shared;
 use crate::machine::tests::breaches::{complaint, launch, names_in, pay};
 use crate::machine::tests::{address, config, send};
-use crate::machine::{Mark, Now, Page, Policy, Runners, Settings};
+use crate::machine::{Now, Page, Policy, Runners, Settings};
 use crate::record::{Order, Outcome, Schedule, SentMessage, State, encode_value, rows};
 use crate::requests::{ActivityError, FailureKind};
 use crate::store::{Entry, RowPage, StoreError, StoreTrouble};
@@ -220,7 +220,7 @@ fn forge(history: Breach) {
 
     let mut shared = Shared {
         config: config(),
-        settings: Settings { mark: Mark::Six, has_rows: true, ..Settings::default() },
+        settings: Settings { has_rows: true, ..Settings::default() },
         runners: Runners::default(),
         random: ChaCha12Rng::seed_from_u64(0),
         reads: Batcher::new(),
@@ -283,7 +283,7 @@ impl Forger<'_> {
     }
 
     fn load(&mut self) -> &mut Self {
-        self.event(Event::Loaded(Ok(Loaded::Found(STORED, self.head.encode(true)))))
+        self.event(Event::Loaded(Ok(Loaded::Found(STORED, self.head.encode()))))
     }
 
     fn receive(&mut self, id: CallId, op: Op) -> &mut Self {
@@ -369,7 +369,7 @@ impl Forger<'_> {
     }
 
     fn deliver(&mut self, number: u64, edit: fn(&mut Batch)) {
-        let mut batch = Batch { keep_ms: u64::MAX, may_park: true, ..Batch::default() };
+        let mut batch = Batch { keep_ms: u64::MAX, ..Batch::default() };
         edit(&mut batch);
         let to = self.head.outbox.messages[&number].to.clone();
         let sender = self.head.outbox.sender;
@@ -393,7 +393,7 @@ impl Forger<'_> {
 
     fn write_with(&mut self, edit: impl FnOnce(&mut RowWrite)) {
         let key = self.step.shared.config.key(self.step.address);
-        let row = self.head.row(true, 0);
+        let row = self.head.row(0);
         let mut write = Write { key, expected: Some(STORED), version: Version([2; 16]), row }.into();
         edit(&mut write);
         self.audit.writes(&write, &self.step);

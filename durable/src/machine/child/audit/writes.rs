@@ -9,7 +9,6 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::index::Index;
-use crate::machine::Mark;
 use crate::machine::child::Step;
 use crate::record::rows::{self, Area, Name, PREFIX};
 use crate::record::spill::{Agenda, Item};
@@ -56,8 +55,6 @@ pub(super) struct Changes {
     retried: BTreeSet<RequestId>,
     /// The failed attempts that turns have handled, by their numbers.
     noticed: BTreeSet<(RequestId, u32)>,
-    /// Whether the node has been below the mark of protocol 6 at some step.
-    lacks_mark: bool,
     /// Whether the node has not been ending at some step.
     has_stayed: bool,
     clocks: Option<Clocks>,
@@ -154,7 +151,6 @@ impl Changes {
         clocks.latest_ms = clocks.latest_ms.max(wall_ms);
         clocks.expired_ms = clocks.expired_ms.max(expired_ms);
         clocks.shortened_ms = clocks.shortened_ms.min(step.key_expiry_ms());
-        self.lacks_mark |= step.shared.settings.mark < Mark::Six;
         self.has_stayed |= !step.shared.runners.is_ending;
         self.alive.retain(|runner| step.shared.runners.alive.contains(runner));
     }
@@ -361,7 +357,7 @@ impl Comparison<'_> {
 
         let asks = self.after.pending.values().filter_map(Pending::awaited_message);
         for sent in asks.filter_map(|number| new.messages.get(&number)) {
-            rule!(92, sent.ask.is_some() || self.step.shared.settings.mark < Mark::Six, "{sent:?} is not marked");
+            rule!(92, sent.ask.is_some(), "{sent:?} is not marked");
         }
 
         // Formats 1 and 2 have no times.
@@ -445,10 +441,6 @@ impl Comparison<'_> {
     fn check_runner(&self, old: Option<&Pending>, new: &Pending) {
         let is_running = matches!(new.stage, Stage::Running(_));
         rule!(78, is_running || new.runner.is_none(), "{new:?} has a runner, but no attempt");
-        if is_running && old.is_none_or(|old| old.stage != new.stage) {
-            let is_allowed = self.step.shared.settings.mark >= Mark::Six;
-            rule!(78, is_allowed || new.runner.is_none(), "a node of protocol 5 could not read {new:?}");
-        }
 
         let is_new_failure = matches!(new.stage, Stage::Ended(Err(_))) && new.retry.attempts == 0;
         rule!(79, !is_new_failure || new.retry.at_ms >= new.abandoned_ms, "the failure of {new:?} is due early");
@@ -457,11 +449,9 @@ impl Comparison<'_> {
 
     fn check_notice(&self, id: RequestId, old: &Pending, new: &Pending, unstarted: &BTreeSet<AttemptId>) {
         let Self { changes, step, .. } = self;
-        let is_allowed = old.notice.is_some() || step.shared.settings.mark >= Mark::Six;
-        rule!(99, is_allowed || new.notice.is_none(), "a node of protocol 5 could not read {new:?}");
         rule!(99, new.notice.is_none() || !matches!(new.stage, Stage::Running(_)), "{new:?} passes its notice");
 
-        let is_wanted = !changes.lacks_mark && step.policy(&new.name).is_some_and(|policy| policy.has_notices);
+        let is_wanted = step.policy(&new.name).is_some_and(|policy| policy.has_notices);
         let has_begun = |attempt| {
             !unstarted.contains(&attempt) && changes.reported.get(&(id, attempt)).is_none_or(|it| !it.is_unstarted)
         };

@@ -25,7 +25,7 @@ impl Ledger {
 
         match turn.cause {
             Cause::Send(..) => {
-                check!("rejected", turn.reply.is_none() || self.has_old_senders, "{address:?} swallows {turn:?}");
+                check!("rejected", turn.reply.is_none(), "{address:?} swallows {turn:?}");
             }
             // A failed ask is dropped too, and a record without rows has a bound in bytes.
             Cause::Report(number) if has_rows && self.requests.is_empty() => {

@@ -1,8 +1,0 @@
-//! Fuzz target for `bodies/upgrade.rs`, which the core's tests run as well.
-
-#![no_main]
-
-use fuzz_bodies::upgrade as body;
-use libfuzzer_sys::fuzz_target;
-
-fuzz_target!(|bytes: &[u8]| body::run(bytes));
