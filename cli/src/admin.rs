@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use driver::NodeHandle;
 pub(crate) use process_hub_admin::Probes;
 use process_hub_admin::shared::is_loopback;
 pub(crate) use process_hub_admin::shared::{mapping, specs};
 use process_hub_admin::{Admin, AdminServer};
+use process_hub_typed::NodeHandle;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 

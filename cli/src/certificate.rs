@@ -4,9 +4,9 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use driver::layer::{DAMAGED_PEM, pem_certificates};
 use process_hub_core::id::NodeId;
 use process_hub_tcp::{Identity, Tls, TlsFiles};
+use process_hub_typed::layer::{DAMAGED_PEM, pem_certificates};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 

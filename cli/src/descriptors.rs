@@ -2,10 +2,10 @@
 
 use std::sync::LazyLock;
 
-use driver::LinkLimits;
 use process_hub_admin::MAX_CONNECTIONS;
 use process_hub_admin::shared::LOBBY;
 use process_hub_core::config::limits;
+use process_hub_typed::LinkLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Descriptors that a node needs apart from its connections: for its log, data, flight record and runtime.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::NodeHandle;
 use process_hub_admin::{Probes, Signals};
+use process_hub_typed::NodeHandle;
 use tokio::io::AsyncReadExt;
 
 use crate::args::NodeArgs;

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{Hub, NodeHandle, StartNodeError};
 use process_hub_admin::{AdminServer, Signals};
 use process_hub_core::MemberState;
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::request::ChildFailure;
 use process_hub_durable::store::AnyStore;
 use process_hub_tcp::{Node, StartError, kinds};
+use process_hub_typed::{Hub, NodeHandle, StartNodeError};
 
 use crate::admin;
 use crate::args::NodeArgs;
@@ -332,7 +332,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
                     }
                 }
             }
-            Err(driver::StartError::Closed(_)) => {
+            Err(process_hub_typed::StartError::Closed(_)) => {
                 return tracing::info!(hub = %hub.id(), "the node stops before all of the manifest's children run");
             }
             Err(error) => {

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
-use process_hub_viewer::History;
+use process_hub_history::viewer::History;
 
 use crate::failure::{Failure, Outcome};
 

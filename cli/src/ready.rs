@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use driver::{Hub, NodeHandle, NotReady};
+use process_hub_typed::{Hub, NodeHandle, NotReady};
 
 use crate::output::line;
 pub(crate) use crate::systemd::{Notification, notify};

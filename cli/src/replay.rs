@@ -5,11 +5,11 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use driver::record::{Head, RecordError, Recorded, Replay, ReplayError, Replayed, Segment};
 use process_hub_core::driver::{Effect, Effects, Input};
 use process_hub_core::wire::record::RecordedStep;
 use process_hub_core::{Node, Time};
-use process_hub_viewer::{About, Recorder, What};
+use process_hub_history::viewer::{About, Recorder, What};
+use process_hub_typed::record::{Head, RecordError, Recorded, Replay, ReplayError, Replayed, Segment};
 
 use crate::args::ReplayArgs;
 use crate::failure::{Failure, Outcome};

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::path::Path;
 
-use driver::layer::foreign;
 use process_hub_admin::MIN_SECRET_BYTES;
+use process_hub_typed::layer::foreign;
 
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};

@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use driver::HubBuilder;
 use process_hub_durable::store::AnyStore;
 use process_hub_durable::{Budget, DurableBuilder};
+use process_hub_typed::HubBuilder;
 
 use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::time::Duration;
 
-use driver::{NodeHandle, NotReady};
+use process_hub_typed::{NodeHandle, NotReady};
 
 use crate::output::escaped;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use driver::{ChildError, Publisher};
 use process_hub_durable::{Durable, Turn};
+use process_hub_typed::{ChildError, Publisher};
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Default, Serialize, Deserialize)]

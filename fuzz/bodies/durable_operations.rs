@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use driver::{ChildId, Hub, HubConfig, HubId, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::simulation::fuzz_requests;
 use process_hub_durable::store::Sqlite;
+use process_hub_typed::{ChildId, Hub, HubConfig, HubId, NodeHandle};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 

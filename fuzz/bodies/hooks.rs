@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arbitrary::Unstructured;
-use driver::core::hook::HookKind;
-use driver::core::spec::{ChildSpec, MetaValue};
-use driver::{HandlerInfo, HookError, HookHandler, Hub};
+use process_hub_typed::core::hook::HookKind;
+use process_hub_typed::core::spec::{ChildSpec, MetaValue};
+use process_hub_typed::{HandlerInfo, HookError, HookHandler, Hub};
 
 /// The hook kinds that one start triggers, in order.
 const KINDS: [HookKind; 4] =

@@ -52,7 +52,7 @@ pub mod values;
 
 // These parsers are private to their crates.
 #[cfg(feature = "full")]
-#[path = "../../durable/src/cron/mod.rs"]
+#[path = "../../crates/durable/src/cron/mod.rs"]
 mod cron;
 #[cfg(feature = "full")]
 #[path = "../../cli/src/client/durable_export/format.rs"]

@@ -3,10 +3,10 @@
 
 #![allow(unreachable_pub, reason = "tests include this file as a private module")]
 
-use driver::core::config::NodeConfig;
-use driver::core::id::{Boot, NodeId};
-use driver::core::wire::record::{self, Beginning};
-use driver::record::{Head, Replay, Segment, SegmentWriter};
+use process_hub_typed::core::config::NodeConfig;
+use process_hub_typed::core::id::{Boot, NodeId};
+use process_hub_typed::core::wire::record::{self, Beginning};
+use process_hub_typed::record::{Head, Replay, Segment, SegmentWriter};
 
 /// Checks one fuzz input. If the first byte is odd, the rest is wrapped in a block with a valid checksum. Otherwise the
 /// input is a whole file.

@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use driver::core::config::{HubConfig, NodeConfig};
-use driver::core::driver::testing::{Host, hub, name};
-use driver::core::driver::{Input, Request};
-use driver::core::id::ChildId;
-use driver::saved::{SavedFile, SavedPart, SavedState, SavedWriter, StateFile};
+use process_hub_typed::core::config::{HubConfig, NodeConfig};
+use process_hub_typed::core::driver::testing::{Host, hub, name};
+use process_hub_typed::core::driver::{Input, Request};
+use process_hub_typed::core::id::ChildId;
+use process_hub_typed::saved::{SavedFile, SavedPart, SavedState, SavedWriter, StateFile};
 
 /// Checks one fuzz input. If the first byte is odd, the remaining bytes are decoded directly as a `SavedPart` or a
 /// `SavedState`, so they need no valid checksum. Otherwise the input is read as a whole file.

@@ -3,7 +3,7 @@
 
 #![allow(unreachable_pub, reason = "tests include this file as a private module")]
 
-use process_hub_viewer::History;
+use process_hub_history::viewer::History;
 
 /// Runs one fuzz input.
 pub fn run(bytes: &[u8]) {

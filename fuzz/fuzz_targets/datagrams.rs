@@ -1,9 +1,9 @@
-//! Fuzz target for `driver/src/streams/fuzz.rs`, which the tests of streams run as well.
+//! Fuzz target for `crates/typed/src/streams/fuzz.rs`, which the tests of streams run as well.
 
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    driver::fuzz_datagrams(bytes);
+    process_hub_typed::fuzz_datagrams(bytes);
 });

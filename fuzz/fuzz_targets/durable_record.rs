@@ -1,4 +1,4 @@
-//! Fuzz target for the records of durable children. The tests of `durable/src/record` run the same function.
+//! Fuzz target for the records of durable children. The tests of `crates/durable/src/record` run the same function.
 
 #![no_main]
 

@@ -2,12 +2,12 @@
 
 #![no_main]
 
-use driver::SpecExt;
-use driver::core::spec::ChildSpec;
 use fuzz_bodies::hooks as body;
 use libfuzzer_sys::fuzz_target;
+use process_hub_typed::SpecExt;
+use process_hub_typed::core::spec::ChildSpec;
 
-#[path = "../../driver/tests/support/mod.rs"]
+#[path = "../../crates/typed/tests/support/mod.rs"]
 mod support;
 
 fuzz_target!(|bytes: &[u8]| {

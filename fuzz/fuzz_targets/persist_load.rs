@@ -1,4 +1,4 @@
-//! Fuzz target for `bodies/persist_load.rs`, which `driver/tests/record.rs` runs as well.
+//! Fuzz target for `bodies/persist_load.rs`, which `crates/typed/tests/record.rs` runs as well.
 
 #![no_main]
 

@@ -6,8 +6,8 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-pub use driver::layer::{MovedType, Parameter, Signature, Style};
-use driver::{ChildError, State};
+pub use process_hub_typed::layer::{MovedType, Parameter, Signature, Style};
+use process_hub_typed::{ChildError, State};
 pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -9,10 +9,10 @@
 #[doc(hidden)]
 pub mod __private;
 
-pub use driver::*;
 pub use process_hub_macros::child;
 #[cfg(feature = "durable")]
 pub use process_hub_macros::durable;
+pub use process_hub_typed::*;
 
 /// Durable children: named values that always exist, keep their state through any crash, and cost no memory while they
 /// are idle. Needs the feature `durable`, or that of a store: `sqlite`, `postgres` or `s3`.
@@ -59,7 +59,7 @@ pub mod client {
 #[doc = include_str!("simulation.md")]
 #[cfg(feature = "turmoil-ordinary")]
 pub mod turmoil {
-    pub use process_hub_turmoil::*;
+    pub use process_hub_testkit::turmoil::*;
 }
 
 /// The same simulations as in `turmoil`, on madsim. Needs the feature `madsim`, which belongs in `[dev-dependencies]`,
@@ -72,7 +72,6 @@ pub mod madsim {
 /// The items that most programs need, for `use process_hub::prelude::*`. Each feature adds its own. Unlike a glob of the
 /// crate's root, it does not hide Rust's `core`.
 pub mod prelude {
-    pub use driver::prelude::*;
     #[cfg(feature = "gateway")]
     pub use process_hub_admin::gateway::Gateway;
     #[cfg(feature = "schemas")]
@@ -81,4 +80,5 @@ pub mod prelude {
     pub use process_hub_durable::prelude::*;
     #[cfg(feature = "tcp")]
     pub use process_hub_tcp::Node;
+    pub use process_hub_typed::prelude::*;
 }

@@ -41,7 +41,7 @@ pub use plan::drill::Drill;
 pub use plan::generator::short_chains;
 pub use plan::presets::{Focus, Profile};
 pub use plan::{Options, decisions, repeat};
-pub use process_hub_viewer::History;
+pub use process_hub_history::viewer::History;
 pub use proofs::STEPS;
 pub use run::golden::{GOLDEN_SEEDS, golden_traces};
 pub use run::panics::remember_panics;

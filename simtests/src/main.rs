@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
 use process_hub_core::config::Partition;
+use process_hub_history::viewer::About;
 use process_hub_simtests::decisions::Decisions;
 use process_hub_simtests::scenario::{Load, traffic_table};
 use process_hub_simtests::{
     Branch, Drill, Focus, History, Options, Profile, Report, Shrunk, Summary, beside, record, repeat, replay,
     replay_with_history, run, run_with_history, short_chains, shrink, story, sweep,
 };
-use process_hub_viewer::About;
 
 /// Replaces the standard `println!`, which panics when a reader such as `head` closes the pipe. The exit status still
 /// reports the outcome.

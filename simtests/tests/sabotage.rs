@@ -225,7 +225,7 @@ fn table() -> String {
         "# Oracles and defects\n\nEach line is a defect that is built into the core on purpose (`--features sabotage`, in no release), and the\n\
          invariants by which the simulator finds it. `cargo test -p process-hub-simtests --features sabotage --test sabotage`\n\
          shows each, and holds this page to its table; `process-hub-sim sweep --seeds 0..100 --sabotage NAME`, built with that\n\
-         feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`checks/tests`, `simtests/src/proofs`, `simtests/src/oracles/tests`; REPLAY, which compares\n\
+         feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`crates/history/tests`, `simtests/src/proofs`, `simtests/src/oracles/tests`; REPLAY, which compares\n\
          two runs, in `simtests/src/run/sweep.rs`). What they ask is in [the README](README.md#what-is-checked).\n\n\
          CUT, FRESH, KEPT, READY and STOPPED have no line here. Each has found a real defect, which `simtests/tests/regressions` keeps.\n\
          USABLE, MIR, LOCKED, STATE and SURVIVES have none, because earlier checks find their defects. Nor have most checks of proof steps.\n\n\

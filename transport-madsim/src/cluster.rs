@@ -5,9 +5,9 @@ use std::future::Future;
 use std::thread;
 use std::time::Duration;
 
-use driver::HubBuilder;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
+use process_hub_typed::HubBuilder;
 
 use crate::platform::Machines;
 use crate::{Cluster, executor};

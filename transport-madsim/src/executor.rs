@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use madsim::runtime::Runtime;
-use process_hub_harness::platform::{LONGEST, WALL_CLOCK_START};
+use process_hub_testkit::platform::{LONGEST, WALL_CLOCK_START};
 
 /// The beginnings of the panics with which madsim gives a run up.
 const FATAL_MESSAGES: [&str; 2] = ["time limit exceeded", "no events, all tasks will block"];

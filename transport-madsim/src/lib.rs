@@ -40,7 +40,7 @@ pub use cluster::{cluster, simulate, until};
 #[cfg(madsim)]
 pub use madsim::{self, net};
 #[cfg(madsim)]
-pub use process_hub_harness::{
+pub use process_hub_testkit::{
     Cluster, Database, Failure, Fault, Faults, Host, Machine, Promise, Ran, Reached, note, platform::LONGEST, seed,
     seeds,
 };
@@ -51,7 +51,7 @@ pub use transport::{MadsimListener, MadsimTcp};
 
 /// Simulates a cluster on madsim under many seeds.
 #[cfg(madsim)]
-pub type Simulation = process_hub_harness::Simulation<Madsim>;
+pub type Simulation = process_hub_testkit::Simulation<Madsim>;
 
 /// Put this once into each file of simulated tests. Without `--cfg madsim`, such a file has no tests and passes
 /// silently. This macro adds a test that fails in that case, if `PROCESS_HUB_SIM=1` or `CI` is set. Set

@@ -4,12 +4,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{NodeHandle, StartNodeError};
 use madsim::net::NetSim;
 use madsim::runtime::Handle;
 use madsim::task::NodeId;
 use madsim::time::Instant;
-use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Relay, Setup, Simulator, Task, ip, name};
+use process_hub_testkit::platform::{LONGEST, Main, NodeStart, Platform, Relay, Setup, Simulator, Task, ip, name};
+use process_hub_typed::{NodeHandle, StartNodeError};
 
 use crate::{Madsim, MadsimTcp, executor};
 

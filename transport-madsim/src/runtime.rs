@@ -5,10 +5,10 @@ use std::pin::Pin;
 use std::task::{Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use driver::Runtime;
-use driver::core::Time;
 use madsim::rand::RngCore;
 use madsim::time::Instant;
+use process_hub_typed::Runtime;
+use process_hub_typed::core::Time;
 
 /// The simulation's executor, clocks and randomness. Tasks run on the simulated machine on which they are spawned.
 #[derive(Clone, Debug)]

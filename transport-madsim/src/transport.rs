@@ -2,9 +2,9 @@
 
 use std::io;
 
-use driver::core::id::Addr;
-use driver::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use madsim::net::{TcpListener, TcpStream};
+use process_hub_typed::core::id::Addr;
+use process_hub_typed::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 
 /// Simulated TCP; addresses are `IP:PORT`. A cut link refuses new connections, and stalls open ones.
 #[derive(Clone, Copy, Debug, Default)]

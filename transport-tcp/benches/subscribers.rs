@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use driver::prelude::*;
 use process_hub_tcp::Node;
+use process_hub_typed::prelude::*;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinSet;
 

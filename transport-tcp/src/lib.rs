@@ -75,10 +75,10 @@ use process_hub_core::log;
 
 pub use disk::data::{DataDir, DataDirError};
 pub use disk::record::RecordFiles;
-#[cfg(feature = "leave-on-signal")]
-pub use driver::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use node::error::StartError;
 pub use node::{DEVELOPMENT_COOKIE, Node, NodeBuilder};
+#[cfg(feature = "leave-on-signal")]
+pub use process_hub_typed::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use runtime::Tokio;
 pub use transport::tcp::{Tcp, TcpIncoming};
 #[cfg(feature = "tls")]

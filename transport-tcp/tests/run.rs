@@ -7,8 +7,8 @@ use std::error::Error;
 use std::future::pending;
 use std::time::Duration;
 
-use driver::{HubConfig, NodeHandle};
 use process_hub_tcp::{Node, Signals};
+use process_hub_typed::{HubConfig, NodeHandle};
 use rustix::process::{Signal, getpid, kill_process};
 use tokio::time::{sleep, timeout};
 

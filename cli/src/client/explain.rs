@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use driver::layer::InstanceCheckup;
+use process_hub_typed::layer::InstanceCheckup;
 use serde_json::Value;
 
 use super::http::encode_segment;

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use driver::Hub;
 use process_hub_admin::shared::{metadata_in, specs};
 use process_hub_core::config::{Distribution, HubConfig, limits};
 use process_hub_core::id::{ChildId, Kind, NodeId};
 use process_hub_core::spec::ChildSpec;
+use process_hub_typed::Hub;
 
 use super::{Manifest, read_for_node};
 use crate::api::NewChild;

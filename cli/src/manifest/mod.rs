@@ -26,10 +26,10 @@ mod values;
 use std::collections::HashSet;
 use std::path::Path;
 
-use driver::Child;
 use process_hub_core::id::{ChildId, Kind};
 use process_hub_core::spec::Restart;
 use process_hub_tcp::kinds::{Counter, Echo};
+use process_hub_typed::Child;
 use serde_json::{Map, Value};
 
 use crate::api::{Mapping, NewChild};

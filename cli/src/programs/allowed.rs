@@ -6,8 +6,8 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use driver::{Hub, HubConfig, Migration, Redundancy};
 use process_hub_core::config::Model;
+use process_hub_typed::{Hub, HubConfig, Migration, Redundancy};
 use serde::{Deserialize, Serialize};
 
 use crate::args::duration;

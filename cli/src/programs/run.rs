@@ -4,9 +4,9 @@
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-use driver::{ChildId, ChildLookup, Distribution, Hub, HubConfig, Lock, NotReady, Partition};
 use process_hub_admin::shared::is_loopback;
 use process_hub_core::steering::Obstacle;
+use process_hub_typed::{ChildId, ChildLookup, Distribution, Hub, HubConfig, Lock, NotReady, Partition};
 
 use super::allowed::{self, Allowed};
 use super::finished;

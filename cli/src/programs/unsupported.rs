@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use driver::{Hub, HubBuilder, HubConfig};
+use process_hub_typed::{Hub, HubBuilder, HubConfig};
 
 use super::allowed::AllowList;
 use crate::args::NodeArgs;

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use driver::ServeCause;
-use driver::prelude::*;
 use process_hub_tcp::admin::Admin;
 use process_hub_tcp::leave_on_signal;
+use process_hub_typed::ServeCause;
+use process_hub_typed::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;

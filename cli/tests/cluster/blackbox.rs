@@ -13,8 +13,8 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use process_hub_checks::{Check, Checker, Event, Outcome, Part};
 use process_hub_core::id::{ChildId, NodeId};
+use process_hub_history::checks::{Check, Checker, Event, Outcome, Part};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;

@@ -4,9 +4,9 @@
 
 use std::time::Duration;
 
-use driver::prelude::*;
 use process_hub_tcp::admin::Admin;
 use process_hub_tcp::leave_on_signal;
+use process_hub_typed::prelude::*;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use driver::HubConfig;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;
+use process_hub_typed::HubConfig;
 use serde::{Deserialize, Serialize};
 
 /// The key and the amount of a deposit. In a process of the service, they follow the name of its release.

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::time::Instant;
 
-use driver::core::config::HubConfig;
-use driver::core::id::{ChildId, HubId};
-use driver::core::spec::ChildSpec;
-use driver::core::steering::Obstacle;
-use driver::{Child, ChildError, Context, SpecExt};
+use process_hub_typed::core::config::HubConfig;
+use process_hub_typed::core::id::{ChildId, HubId};
+use process_hub_typed::core::spec::ChildSpec;
+use process_hub_typed::core::steering::Obstacle;
+use process_hub_typed::{Child, ChildError, Context, SpecExt};
 
 use crate::support::cluster::{add, agreed, cluster_with, settled, start_counters};
 use crate::support::process::{Node, eventually_prints};

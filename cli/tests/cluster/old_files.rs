@@ -4,11 +4,11 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use driver::core::driver::{Input, Request};
-use driver::core::wire::PROTOCOL;
-use driver::core::wire::record::RecordedStep;
-use driver::record::{Recorded, Segment};
-use driver::saved::{SavedFile, SavedWriter, StateFile};
+use process_hub_typed::core::driver::{Input, Request};
+use process_hub_typed::core::wire::PROTOCOL;
+use process_hub_typed::core::wire::record::RecordedStep;
+use process_hub_typed::record::{Recorded, Segment};
+use process_hub_typed::saved::{SavedFile, SavedWriter, StateFile};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

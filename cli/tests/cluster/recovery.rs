@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use driver::saved::{SavedFile, SavedPart};
+use process_hub_typed::saved::{SavedFile, SavedPart};
 use rustix::process::Signal;
 use serde_json::json;
 

@@ -3,13 +3,13 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use driver::{HubConfig, NodeHandle};
 use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tokens, Verb};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Memory;
 use process_hub_durable::{Activity, ActivityError, Attempt, Results};
 use process_hub_tcp::Node;
 use process_hub_tcp::admin::Admin;
+use process_hub_typed::{HubConfig, NodeHandle};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -7,11 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use axum::body::Bytes;
-use driver::HubConfig;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_durable::{Activity, ActivityError, Attempt, Results};
 use process_hub_tcp::admin::Admin;
+use process_hub_typed::HubConfig;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use driver::core::strategy::{Candidate, Distribute};
-use driver::{ChildSpec, Distributor, HubConfig, NodeHandle, NodeId};
+use process_hub_typed::core::strategy::{Candidate, Distribute};
+use process_hub_typed::{ChildSpec, Distributor, HubConfig, NodeHandle, NodeId};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 

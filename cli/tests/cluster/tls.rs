@@ -5,8 +5,8 @@ mod cert_identity;
 
 use std::time::Duration;
 
-use driver::conformance;
 use process_hub_tcp::{Tls, TlsFiles, Tokio};
+use process_hub_typed::conformance;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

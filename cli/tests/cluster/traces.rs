@@ -1,14 +1,14 @@
 //! Tests that the admin API continues the trace in a client's `traceparent` header.
 
-use driver::layer::current_trace;
-use driver::opentelemetry::trace::TracerProvider;
-use driver::prelude::*;
-use driver::tracing_opentelemetry;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;
 use process_hub_tcp::admin::Admin;
+use process_hub_typed::layer::current_trace;
+use process_hub_typed::opentelemetry::trace::TracerProvider;
+use process_hub_typed::prelude::*;
+use process_hub_typed::tracing_opentelemetry;
 use serde::{Deserialize, Serialize};
 use tokio::net::TcpListener;
 use tracing_subscriber::prelude::*;

@@ -37,12 +37,12 @@ fn manual() -> Vec<String> {
 #[test]
 fn the_tutorial_shows_its_example() {
     // Skip the example's header comment, which the tutorial does not show.
-    let (_, code) = include_str!("../../../tests/manual/examples/scores.rs")
+    let (_, code) = include_str!("../../../hub/tests/manual/examples/scores.rs")
         .split_once("\n\n")
         .unwrap();
     assert!(
         read("docs/start/tutorial.md").contains(code),
-        "docs/start/tutorial.md differs from tests/manual/examples/scores.rs"
+        "docs/start/tutorial.md differs from hub/tests/manual/examples/scores.rs"
     );
 }
 
@@ -66,7 +66,7 @@ fn the_other_tutorials_show_tested_code() {
     let file = |package, name| bare(&read(&format!("{package}/tests/tickets/{name}.rs")));
     let [mail, flawed, main, unit, simulation, lib] = blocks("docs/durable/tutorial.md").try_into().unwrap();
     for (block, name) in [(mail, "mail"), (flawed, "flawed"), (main, "main"), (unit, "unit"), (lib, "lib")] {
-        assert_eq!(block, file("tests/manual", name), "the tutorial differs from {name}.rs");
+        assert_eq!(block, file("hub/tests/manual", name), "the tutorial differs from {name}.rs");
     }
     let (scenario, test) = simulation.split_once("#[test]").unwrap();
     assert_eq!(scenario, file("transport-turmoil", "scenario"));

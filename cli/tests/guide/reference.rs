@@ -108,7 +108,7 @@ fn not_ready() -> String {
 
 #[test]
 fn the_error_codes_are_current() {
-    let admin = files("admin/src").join("\n");
+    let admin = files("crates/admin/src").join("\n");
     let not_ready = not_ready();
     let expand = |[names, status, meaning]: [_; 3]| {
         [if names == "`NotReady::code`" { not_ready.as_str() } else { names }, status, meaning]
@@ -134,7 +134,7 @@ fn the_error_codes_are_current() {
 
 #[test]
 fn the_findings_are_current() {
-    let all = ["admin/src", "cli/src", "driver/src", "durable/src", "transport-tcp/src"]
+    let all = ["crates/admin/src", "cli/src", "crates/typed/src", "crates/durable/src", "transport-tcp/src"]
         .map(files)
         .concat();
     let code = all.join("\n");
@@ -157,7 +157,7 @@ fn the_findings_are_current() {
     let used = all.iter().filter(reports).flat_map(|file| literals(file)).filter(is_check);
     assert_explained(used.map(|(_, name)| name), &findings);
 
-    let of_nodes = ["admin/src/findings/checks.rs", "admin/src/findings/hub_checks.rs"]
+    let of_nodes = ["crates/admin/src/findings/checks.rs", "crates/admin/src/findings/hub_checks.rs"]
         .map(files)
         .concat()
         .join("\n");
@@ -219,11 +219,11 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
 #[test]
 fn the_metrics_are_current() {
     let source = |path| files(path).join("\n");
-    let measure = source("driver/src/event_loop/reporting/measure.rs");
-    let stats = source("driver/src/stats.rs");
+    let measure = source("crates/typed/src/event_loop/reporting/measure.rs");
+    let stats = source("crates/typed/src/stats.rs");
     let mut rows = named_metrics(measure.split_once("fn describe()").unwrap().1, "process_");
-    rows.extend(named_metrics(&source("durable/src"), "process_hub_durable_"));
-    rows.extend(named_metrics(&source("admin/src/findings/metric.rs"), "process_"));
+    rows.extend(named_metrics(&source("crates/durable/src"), "process_hub_durable_"));
+    rows.extend(named_metrics(&source("crates/admin/src/findings/metric.rs"), "process_"));
     rows.extend(named_metrics(&source("cli/src/metrics.rs"), "process_"));
 
     // The macro `counters!` makes a metric's name from the field, and its help text from the doc comment.

@@ -126,7 +126,7 @@ fn systemd_learns_why_a_node_is_not_ready_and_waits() {
     let other = Node::start("n1", &["--cluster", "other"]);
 
     let _node = Node::start_in("n2", &["--join", &other.listen], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
-    notified(&socket, |line| line == format!("STATUS=not ready: {}", driver::NotReady::Rejected));
+    notified(&socket, |line| line == format!("STATUS=not ready: {}", process_hub_typed::NotReady::Rejected));
     notified(&socket, |line| line.starts_with("EXTEND_TIMEOUT_USEC="));
 }
 
@@ -197,7 +197,7 @@ fn a_name_that_does_not_resolve_does_not_extend_the_start() {
     let _node = Node::start_in("n1", &["--join", &name], &[("NOTIFY_SOCKET", path.to_str().unwrap())]);
 
     let mut bytes = [0; 1_024];
-    let status = format!("STATUS=not ready: {}\n", driver::NotReady::LookUpFailed);
+    let status = format!("STATUS=not ready: {}\n", process_hub_typed::NotReady::LookUpFailed);
     loop {
         let len = socket.recv(&mut bytes).unwrap();
         let text = str::from_utf8(&bytes[..len]).unwrap();

@@ -4,8 +4,8 @@ use core::fmt;
 use std::string::{String, ToString};
 use std::vec::Vec;
 
-use process_hub_checks::Check;
 use process_hub_core::{Awaited, BreachKind};
+use process_hub_history::checks::Check;
 
 use super::CASE_ENV_VAR;
 use super::case::{Act, CHILD_NAMES, Case};

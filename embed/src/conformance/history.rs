@@ -10,14 +10,14 @@ use std::format;
 use std::vec::Vec;
 
 use bytes::Bytes;
-use process_hub_checks::contract::{Faults, Premises};
-use process_hub_checks::{Check, Event, Outcome};
 use process_hub_core::StopReason;
 use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
 use process_hub_core::driver::Belongings;
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::request::{CallError, GetOrStartError};
 use process_hub_core::spec::Role;
+use process_hub_history::checks::contract::{Faults, Premises};
+use process_hub_history::checks::{Check, Event, Outcome};
 use smol_str::SmolStr;
 
 use super::story::Action;

@@ -5,10 +5,10 @@ use core::time::Duration;
 use std::format;
 use std::vec::Vec;
 
-use process_hub_checks::contract::Faults;
 use process_hub_core::driver::Request;
 use process_hub_core::id::RequestId;
 use process_hub_core::{Node, Time};
+use process_hub_history::checks::contract::Faults;
 
 use super::recorder::Recorder;
 use super::{Driver, Probes, Replies, Rule};

@@ -5,7 +5,7 @@
 //!
 //! Each seed runs three of your drivers under `majority:3` with handover, on simulated sockets and files. It draws
 //! moves, restarts, crashes, cuts, failing disks and power cuts, while callers send messages. The children are the
-//! test's own [`Probes`]. The core's diagnostics and the checks of `process-hub-checks` judge the run, and a failing
+//! test's own [`Probes`]. The core's diagnostics and the checks of `process_hub_history::checks` judge the run, and a failing
 //! run is shrunk. After the seeds, the case `lost-peer` cuts a joining node off in a hub without a quorum.
 //!
 //! ```no_run
@@ -45,12 +45,12 @@ use std::vec::Vec;
 pub use failure::{Failure, Rule};
 pub use loops::{Loop, Next};
 pub use probes::{Probe, Probes};
-pub use process_hub_checks::Check;
-pub use process_hub_checks::contract::Faults;
-use process_hub_checks::shrink::remove_needless;
 use process_hub_core::driver::{Effect, Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::{Node, Time};
+pub use process_hub_history::checks::Check;
+pub use process_hub_history::checks::contract::Faults;
+use process_hub_history::checks::shrink::remove_needless;
 pub use scenario::Scenario;
 pub use sockets::check_sockets;
 pub use summary::Summary;

@@ -5,11 +5,11 @@ use std::string::ToString;
 use std::vec::Vec;
 use std::{format, vec};
 
-use process_hub_checks::contract::{Faults, Premises};
-use process_hub_checks::{Checker, Event};
 use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{StopReason, Time};
+use process_hub_history::checks::contract::{Faults, Premises};
+use process_hub_history::checks::{Checker, Event};
 
 use super::Rule;
 use super::case::CHILD_NAMES;

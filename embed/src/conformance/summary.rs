@@ -6,7 +6,7 @@ use std::format;
 use std::string::String;
 use std::vec::Vec;
 
-use process_hub_checks::Check;
+use process_hub_history::checks::Check;
 
 use super::Probes;
 use super::world::Subject;

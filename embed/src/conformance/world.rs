@@ -7,13 +7,13 @@ use std::format;
 use std::string::ToString;
 use std::vec::Vec;
 
-use process_hub_checks::{Event, Outcome, Part};
 use process_hub_core::config::{HubConfig, Migration, NodeConfig, Partition};
 use process_hub_core::driver::{Reply, Request, SendOptions};
 use process_hub_core::id::{Boot, ChildId, HubId, NodeId, RequestId};
 use process_hub_core::request::Target;
 use process_hub_core::wire::Cookie;
 use process_hub_core::{Hub, Time};
+use process_hub_history::checks::{Event, Outcome, Part};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -1,4 +1,4 @@
-//! The example's command line. `tests/browser/chat.test.mjs` tests the chat itself.
+//! The example's command line. `hub/tests/browser/chat.test.mjs` tests the chat itself.
 
 use std::process::Command;
 

@@ -1,14 +1,14 @@
-//! Tells the checks from outside (`process-hub-checks`) of the requests, replies, lookups and children of a run.
+//! Tells the checks from outside (`process_hub_history::checks`) of the requests, replies, lookups and children of a run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_checks::{Check, Checker, Event, Outcome};
 use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, NodeId, Pid, RequestId};
 use process_hub_core::request::GetOrStartOutcome;
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Phase, StopReason};
+use process_hub_history::checks::{Check, Checker, Event, Outcome};
 
 use super::ledger::{attempt_versions, version};
 use super::payload::{operation_of, replied_operation};
@@ -26,7 +26,7 @@ pub(crate) struct History {
     just_left: Option<HostId>,
     /// The last instance of each child whose spec a host's handlers were asked to alter.
     altered: BTreeMap<(HostId, ChildId), Pid>,
-    violations: Vec<(HostId, process_hub_checks::Violation)>,
+    violations: Vec<(HostId, process_hub_history::checks::Violation)>,
 }
 
 /// A request that awaits its reply.
@@ -41,7 +41,7 @@ enum OpenRequest {
 }
 
 impl Violation {
-    pub(crate) fn of_check(found: process_hub_checks::Violation, time: u64, host: Option<HostId>) -> Self {
+    pub(crate) fn of_check(found: process_hub_history::checks::Violation, time: u64, host: Option<HostId>) -> Self {
         Self {
             oracle: found.check.name(),
             time,

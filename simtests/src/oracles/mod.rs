@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 
 use bounds::Bounds;
 use history::History;
-use process_hub_checks::Check;
+use process_hub_history::checks::Check;
 use seen::{Oracle, Seen, Verdict, Violation, kind};
 use truth::Truth;
 

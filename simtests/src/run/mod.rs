@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use process_hub_core::{Hub, Phase};
-use process_hub_viewer::{About, History};
+use process_hub_history::viewer::{About, History};
 
 use crate::base::HostId;
 use crate::oracles::Observer;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_viewer::{About, Beside, History};
+use process_hub_history::viewer::{About, Beside, History};
 
 use super::{PROBE_INTERVAL, Run, Stage};
 use crate::plan::decisions::Decisions;

@@ -1,15 +1,15 @@
-//! Reports a run's faults and settings to [`process_hub_checks::contract`], which selects the checks that judge it.
+//! Reports a run's faults and settings to [`process_hub_history::checks::contract`], which selects the checks that judge it.
 //!
 //! A run keeps the strongest contract that its acts so far allow. A drawn run also *signs* a contract, and the world
 //! then refuses every act that would break the signed one. So a shrunk run keeps the premises too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_checks::Check;
-pub use process_hub_checks::contract::Faults;
-use process_hub_checks::contract::{MIN_PLANNED_TIMEOUT, Memory, Premises};
 use process_hub_core::config::{Migration, Partition};
 use process_hub_core::{Hub, Phase};
+use process_hub_history::checks::Check;
+pub use process_hub_history::checks::contract::Faults;
+use process_hub_history::checks::contract::{MIN_PLANNED_TIMEOUT, Memory, Premises};
 use serde::{Deserialize, Serialize};
 
 use super::World;

@@ -3,7 +3,7 @@
 use process_hub_core::Node;
 use process_hub_core::driver::{Effect, Input, Packet};
 use process_hub_core::internals::Message;
-use process_hub_viewer::{About, History, Recorder, What};
+use process_hub_history::viewer::{About, History, Recorder, What};
 
 use crate::base::HostId;
 use crate::oracles::seen::{Seen, Violation};

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_checks::Event;
 use process_hub_core::Queued;
 use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effect, Input, Packet, Reply, Request, SendOptions};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, MailRequest, Message};
 use process_hub_core::request::Target;
+use process_hub_history::checks::Event;
 use serde::{Deserialize, Serialize};
 
 use super::World;

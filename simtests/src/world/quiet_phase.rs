@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_checks::{Check, Part};
 use process_hub_core::config::{Distribution, Model, Partition, limits};
 use process_hub_core::id::{ChildId, Member, NodeId};
 use process_hub_core::steering::NodeSteering;
 use process_hub_core::{Hub, NotReady};
+use process_hub_history::checks::{Check, Part};
 
 use super::World;
 use crate::base::{HostId, micros};

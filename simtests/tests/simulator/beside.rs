@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
+use process_hub_history::viewer::Beside;
 use process_hub_simtests::decisions::{Decisions, Script};
 use process_hub_simtests::{History, beside, replay, replay_with_history};
-use process_hub_viewer::Beside;
 
 /// A run that violates the check COLD (`simtests/README.md`): three nodes under a quorum have far too much clock drift.
 /// n1 is cut off and its children hang when stopped, so both sides serve them. Each boot and cut is scripted `times`

@@ -1,7 +1,7 @@
 //! Recording a history does not change a run, and the history is consistent.
 
+use process_hub_history::viewer::{Fate, What};
 use process_hub_simtests::{History, Options, run, run_with_history};
-use process_hub_viewer::{Fate, What};
 
 fn history(seed: u64) -> History {
     let options = Options { seed, ..Options::default() };

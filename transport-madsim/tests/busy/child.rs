@@ -9,7 +9,7 @@ use futures_util::{StreamExt, stream};
 use process_hub::layer::Layer;
 use process_hub::prelude::*;
 use process_hub::{EndReason, Restart, ServeCause, StopReason};
-use process_hub_checks::busy::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};
+use process_hub_history::checks::busy::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};
 use serde::{Deserialize, Serialize};
 
 use super::outage::{Arguments, Manner, Step};
@@ -703,7 +703,10 @@ where
         self.set_end(end);
         if deed == Deed::Finish && self.sender.plan.children[self.child].restart != Restart::Permanent {
             let now = record.now();
-            record.add(|it| &mut it.removals, (self.child, process_hub_checks::busy::Span { from: now, to: now }));
+            record.add(
+                |it| &mut it.removals,
+                (self.child, process_hub_history::checks::busy::Span { from: now, to: now }),
+            );
         }
 
         let needs_no_stop = deed == Deed::Panic || !self.has_served;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use process_hub::leaving::leave_without_signals;
 use process_hub::{Child as _, NodeHandle, NodeOptions};
-use process_hub_checks::busy::{Child, History, Leave, Losses, Readiness, Span, Verb};
+use process_hub_history::checks::busy::{Child, History, Leave, Losses, Readiness, Span, Verb};
 use process_hub_madsim::{Cluster, note};
 
 use super::child::{Keeper, with_kind};

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use process_hub::{ChildId, Migration, Restart};
-use process_hub_checks::busy::Occasion;
+use process_hub_history::checks::busy::Occasion;
 use serde::{Deserialize, Serialize};
 
 use super::outage::OutagePlan;

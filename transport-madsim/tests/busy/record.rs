@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use madsim::time::Instant;
 use process_hub::Pid;
 use process_hub::core::id::Member;
-use process_hub_checks::busy::{History, Node, Note, Span, Time, What};
+use process_hub_history::checks::busy::{History, Node, Note, Span, Time, What};
 
 /// Bounds the work of a run, however the children multiply their messages.
 const MAX_REQUESTS: usize = 500;

@@ -7,7 +7,7 @@ use process_hub::{
     CallError, CallRefusal, ChildFailure, ChildSpec, GetOrStartError, Hub, MetadataChange, MetadataError,
     MetadataRefusal, NodeHandle, SpecExt, SteerError, SteerRefusal,
 };
-use process_hub_checks::busy::{Answer, Request, Verb};
+use process_hub_history::checks::busy::{Answer, Request, Verb};
 
 use super::child::{Job, Message, with_kind};
 use super::outage::Arguments;

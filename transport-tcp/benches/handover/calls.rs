@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use driver::core::spec::ChildSpec;
-use driver::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
+use process_hub_typed::core::spec::ChildSpec;
+use process_hub_typed::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use serde::{Deserialize, Serialize};
 
 use crate::{TIMEOUT, config, id, row, until};

@@ -14,8 +14,8 @@ mod states;
 
 use std::time::{Duration, Instant};
 
-use driver::core::config::{HubConfig, Migration};
-use driver::core::id::{ChildId, HubId};
+use process_hub_typed::core::config::{HubConfig, Migration};
+use process_hub_typed::core::id::{ChildId, HubId};
 
 /// The timeout for every wait in these benchmarks.
 const TIMEOUT: Duration = Duration::from_secs(120);

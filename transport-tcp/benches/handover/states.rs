@@ -5,9 +5,9 @@ use std::process::{Child as Process, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
 use bytes::Bytes;
-use driver::core::spec::ChildSpec;
-use driver::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
+use process_hub_typed::core::spec::ChildSpec;
+use process_hub_typed::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use serde::{Deserialize, Serialize};
 
 use crate::{TIMEOUT, config, id, row, until};

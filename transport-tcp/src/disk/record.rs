@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
-use driver::record::{Head, Piece, RecordSink, SegmentWriter};
 use process_hub_core::id::NodeId;
 use process_hub_core::wire::record::Beginning;
+use process_hub_typed::record::{Head, Piece, RecordSink, SegmentWriter};
 
 use super::data::join_writer;
 use super::private;
@@ -297,9 +297,9 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    use driver::record::{Recorded, Segment};
     use process_hub_core::config::NodeConfig;
     use process_hub_core::id::{Addr, Boot};
+    use process_hub_typed::record::{Recorded, Segment};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! A child that holds a counter.
 
-use driver::{Child, ChildError, Context, Encoding, State};
+use process_hub_typed::{Child, ChildError, Context, Encoding, State};
 use serde::{Deserialize, Serialize};
 
 /// A counter that starts at its argument, or at 0. The count is lost when the instance ends, but moves with the child

@@ -1,6 +1,6 @@
 //! A child that replies with the message that it received.
 
-use driver::{Child, ChildError, Context, Encoding};
+use process_hub_typed::{Child, ChildError, Context, Encoding};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 

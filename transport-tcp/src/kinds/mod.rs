@@ -5,8 +5,8 @@ mod counter;
 mod echo;
 
 pub use counter::{Count, Counter, CounterMessage};
-use driver::HubBuilder;
 pub use echo::{AnyJson, Echo};
+use process_hub_typed::HubBuilder;
 
 /// Adds [`Counter`] and [`Echo`] to a hub, which can then run the same children as the program `process-hub`.
 #[inline] // So only a caller compiles the generic code that runs these children.

@@ -3,8 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
-use driver::StartNodeError;
 use process_hub_core::id::{Addr, IdError};
+use process_hub_typed::StartNodeError;
 
 use crate::DataDirError;
 #[cfg(feature = "tls")]

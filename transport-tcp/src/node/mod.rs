@@ -14,12 +14,12 @@ mod start;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use driver::record::{RecordSink, Sink};
-use driver::saved::{SavedStore, Store};
-use driver::{Cookie, CookieError, LinkLimits};
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::id::Boot;
 use process_hub_core::spec::Labels;
+use process_hub_typed::record::{RecordSink, Sink};
+use process_hub_typed::saved::{SavedStore, Store};
+use process_hub_typed::{Cookie, CookieError, LinkLimits};
 
 #[cfg(feature = "tls")]
 use crate::TlsFiles;
@@ -234,7 +234,7 @@ impl NodeBuilder {
     }
 
     /// Records the node's inputs so that its run can be replayed. The files go into `dir`, and take about `limit` bytes
-    /// in total. See [`driver::record`] and [`RecordFiles`](crate::RecordFiles). Default: off.
+    /// in total. See [`process_hub_typed::record`] and [`RecordFiles`](crate::RecordFiles). Default: off.
     pub fn record(mut self, dir: impl Into<PathBuf>, limit: u64) -> Self {
         self.record = Some(Record::Files { dir: dir.into(), limit });
         self
@@ -248,7 +248,7 @@ impl NodeBuilder {
     }
 
     /// Saves the declared children (those that should be running) in this directory and restores them from there, so
-    /// that they survive the loss of all nodes. See [`driver::saved`] and [`DataDir`](crate::DataDir). Default: off.
+    /// that they survive the loss of all nodes. See [`process_hub_typed::saved`] and [`DataDir`](crate::DataDir). Default: off.
     pub fn data_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(Data::Dir(dir.into()));
         self
@@ -269,7 +269,7 @@ impl NodeBuilder {
         self
     }
 
-    /// After a signal, [`run`](Self::run) fails the node's [probes](driver::NodeHandle::is_stopping), and keeps the
+    /// After a signal, [`run`](Self::run) fails the node's [probes](process_hub_typed::NodeHandle::is_stopping), and keeps the
     /// service running for `delay`, so that load balancers can switch to other nodes. The environment variable
     /// `PROCESS_HUB_LEAVE_DELAY` overrides this. Default: zero.
     #[cfg(feature = "leave-on-signal")]
@@ -279,7 +279,7 @@ impl NodeBuilder {
     }
 
     /// After a signal and the [delay](Self::leave_delay), lets the service of [`run`](Self::run) go on for up to
-    /// `grace`, so that a server can finish its open requests. [`stop_signal`](driver::NodeHandle::stop_signal) completes
+    /// `grace`, so that a server can finish its open requests. [`stop_signal`](process_hub_typed::NodeHandle::stop_signal) completes
     /// when the grace begins. The node leaves when the service returns, when `grace` has passed, or at a second signal.
     /// Default: 10 s if the program awaits `stop_signal`. Otherwise zero, which drops the service at once.
     ///

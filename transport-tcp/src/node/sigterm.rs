@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use driver::layer::{Layer, Symptom};
-use driver::{NodeHandle, Runtime};
+use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::{NodeHandle, Runtime};
 
 const LOG: &str = "process_hub_tcp::sigterm";
 

@@ -3,11 +3,11 @@
 use std::io;
 use std::pin::Pin;
 
-use driver::record::Sink;
-use driver::saved::Store;
-use driver::{Cookie, NodeHandle, NodeOptions, StartNodeError};
 use process_hub_codec::user_secrets::UserSecret;
 use process_hub_core::id::{Addr, NodeId};
+use process_hub_typed::record::Sink;
+use process_hub_typed::saved::Store;
+use process_hub_typed::{Cookie, NodeHandle, NodeOptions, StartNodeError};
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use super::addresses::{check_addr_syntax, check_exposure, first_bindable, resolve};
@@ -52,13 +52,13 @@ impl NodeBuilder {
         let started = match files {
             Some(files) => {
                 let tls = load_tls(files, &options).await?;
-                driver::start(options, runtime, BusyPoll::new(tls, window)).await
+                process_hub_typed::start(options, runtime, BusyPoll::new(tls, window)).await
             }
-            None => driver::start(options, runtime, BusyPoll::new(Tcp, window)).await,
+            None => process_hub_typed::start(options, runtime, BusyPoll::new(Tcp, window)).await,
         };
 
         #[cfg(not(feature = "tls"))]
-        let started = driver::start(options, runtime, BusyPoll::new(Tcp, window)).await;
+        let started = process_hub_typed::start(options, runtime, BusyPoll::new(Tcp, window)).await;
         if let Ok(node) = &started {
             tokio::spawn(sigterm::report_while_unhandled(node.clone()));
             #[cfg(feature = "leave-on-signal")]
@@ -182,9 +182,9 @@ async fn load_tls(files: TlsFiles, options: &NodeOptions) -> Result<Tls, StartEr
 mod tests {
     use std::net::SocketAddr;
 
-    use driver::LinkLimits;
     use process_hub_core::config::HubConfig;
     use process_hub_core::id::HubId;
+    use process_hub_typed::LinkLimits;
 
     use super::*;
     use crate::Node;

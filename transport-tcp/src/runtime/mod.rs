@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use driver::Runtime;
 use process_hub_core::{LoadSample, Time};
+use process_hub_typed::Runtime;
 use tokio::runtime::Handle;
 
 use self::clock::Clock;

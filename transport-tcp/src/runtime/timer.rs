@@ -85,7 +85,7 @@ impl Drop for SleepingTask {
 mod tests {
     use std::time::Duration;
 
-    use driver::Runtime;
+    use process_hub_typed::Runtime;
 
     #[test]
     fn a_timer_outlasts_the_runtime_of_its_node() {

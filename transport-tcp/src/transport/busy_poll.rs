@@ -7,8 +7,8 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime};
 
-use driver::{ConnectError, Connection, Transport};
 use process_hub_core::id::Addr;
+use process_hub_typed::{ConnectError, Connection, Transport};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Wraps a transport or its stream, and keeps polling the stream for the duration `window` after each read. With a

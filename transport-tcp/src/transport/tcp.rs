@@ -6,9 +6,9 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::Poll;
 
-use driver::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use process_hub_core::host::tcp::{NEXT_ADDRESS_DELAY, repeat_delay};
 use process_hub_core::id::Addr;
+use process_hub_typed::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};

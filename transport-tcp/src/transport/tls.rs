@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
-use driver::{Channel, ConnectError, Connection, Peer, Transport};
 use process_hub_core::id::Addr;
 use process_hub_embed::credentials::{
     CHECK_INTERVAL, Configs, Credentials, PLACEHOLDER_NAME, describe_error, is_rejection,
 };
+use process_hub_typed::{Channel, ConnectError, Connection, Peer, Transport};
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::{ConnectionCommon, Error};
@@ -161,10 +161,10 @@ mod tests {
 
     use std::path::Path;
 
-    use driver::Listener;
     use process_hub_embed::credentials::EXPIRY_WARNING_PERIOD;
     #[cfg(unix)]
     use process_hub_embed::credentials::stamp;
+    use process_hub_typed::Listener;
     use rcgen::string::Ia5String;
     use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose as Usage, IsCa, KeyPair, SanType};
     use tempfile::TempDir;

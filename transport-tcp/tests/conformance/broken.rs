@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use driver::core::Time;
-use driver::core::id::Addr;
-use driver::{Channel, ConnectError, Connection, Listener, Peer, Runtime, Transport, conformance};
+use process_hub_typed::core::Time;
+use process_hub_typed::core::id::Addr;
+use process_hub_typed::{Channel, ConnectError, Connection, Listener, Peer, Runtime, Transport, conformance};
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until};

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-use driver::Runtime as _;
 use process_hub::prelude::*;
 use process_hub_tcp::{Node, Tokio};
+use process_hub_typed::Runtime as _;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, advance, sleep};
 

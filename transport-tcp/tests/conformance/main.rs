@@ -8,8 +8,8 @@ mod on_smol;
 mod sockets;
 mod warnings;
 
-use driver::conformance::{self, Violations};
 use process_hub_tcp::{Tcp, Tokio};
+use process_hub_typed::conformance::{self, Violations};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tokio_and_tcp_conform() -> Result<(), Violations> {

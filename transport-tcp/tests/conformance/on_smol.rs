@@ -4,9 +4,9 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-use driver::core::Time;
-use driver::core::id::Addr;
-use driver::{Channel, ConnectError, Connection, Listener, Peer, Runtime, Transport};
+use process_hub_typed::core::Time;
+use process_hub_typed::core::id::Addr;
+use process_hub_typed::{Channel, ConnectError, Connection, Listener, Peer, Runtime, Transport};
 use smol::net::{TcpListener, TcpStream};
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 

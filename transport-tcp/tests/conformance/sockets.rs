@@ -5,12 +5,12 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use driver::{ConnectError, Connection, Listener, Transport};
 use process_hub_core::host::tcp::LINGER;
 use process_hub_core::links::LinkId;
 use process_hub_embed::conformance::check_sockets;
 use process_hub_embed::{BoxError, SocketEvent, Sockets};
 use process_hub_tcp::Tcp;
+use process_hub_typed::{ConnectError, Connection, Listener, Transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, sink};
 
 type Opening<S> = Pin<Box<dyn Future<Output = Result<Connection<S>, ConnectError>>>>;

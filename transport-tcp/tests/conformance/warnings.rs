@@ -61,11 +61,11 @@ async fn a_node_warns_once_of_a_hub_that_no_other_node_runs() {
     let mut join = Vec::new();
     for (name, hubs) in [("n1", ["chat", "games"]), ("n2", ["chat", "gmaes"])] {
         let (transport, addr) = network(name);
-        let mut options = driver::NodeOptions::new(name.parse().unwrap(), addr);
-        options.cookies.push(driver::Cookie::new([7; 32]).unwrap());
+        let mut options = process_hub_typed::NodeOptions::new(name.parse().unwrap(), addr);
+        options.cookies.push(process_hub_typed::Cookie::new([7; 32]).unwrap());
         options.join = join.clone();
 
-        let node = driver::start(options, process_hub_tcp::Tokio::current(), transport)
+        let node = process_hub_typed::start(options, process_hub_tcp::Tokio::current(), transport)
             .await
             .unwrap();
         join.push(node.advertises().clone());

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, Read};
 
-use driver::ChildId;
+use process_hub_typed::ChildId;
 use serde::Deserialize;
 
 use crate::input::decode;

@@ -4,11 +4,11 @@ use std::hash::{BuildHasher, RandomState};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use driver::ChildId;
 use process_hub_admin::Signals;
 use process_hub_durable::backup::commands::{self, Children, Held, Mover, Pulled, Tally};
 use process_hub_durable::backup::{Archive, Pause, VersionPage};
 use process_hub_durable::store::{AnyStore, StateStore, StoreId};
+use process_hub_typed::ChildId;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 

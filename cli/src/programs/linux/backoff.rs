@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use driver::ChildId;
 use process_hub_core::Time;
+use process_hub_typed::ChildId;
 
 pub(super) const FIRST_DELAY: Duration = Duration::from_secs(1);
 /// The longest restart delay. After a program has run for at least this long, its delay is reset to [`FIRST_DELAY`].

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use driver::{ChildError, Responder};
 use process_hub_core::config::limits;
 use process_hub_tcp::kinds::AnyJson;
+use process_hub_typed::{ChildError, Responder};
 use serde_json::{Map, Value};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;

@@ -4,11 +4,11 @@ use std::ffi::OsString;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use driver::layer::{Layer, Symptom};
-use driver::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
 use process_hub_core::Time;
 use process_hub_core::spec::Labels;
 use process_hub_tcp::kinds::AnyJson;
+use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
 use serde_json::Value;
 use tokio::sync::watch;
 

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use driver::Hub;
+use process_hub_typed::Hub;
 
 use crate::programs::allowed::Allowed;
 

@@ -14,8 +14,8 @@ use std::process::Child;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use driver::layer::{Layer, Symptom};
-use driver::{ChildId, Hub, Runtime};
+use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::{ChildId, Hub, Runtime};
 use rustix::process::Pid;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};

@@ -12,10 +12,10 @@ mod output;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::layer::{Layer, Symptom};
-use driver::{ChildError, ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
 use process_hub_admin::shared::SettingCheck;
 use process_hub_core::spec::Labels;
+use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::{ChildError, ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
 
 use self::child::{Program, Shared};
 use super::allowed::{AllowList, Allowed, StopSignal, check_strategies, effective_config};

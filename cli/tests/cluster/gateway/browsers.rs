@@ -1,4 +1,4 @@
-//! The gateway as a browser uses it. `tests/browser` has the tests with a real one.
+//! The gateway as a browser uses it. `hub/tests/browser` has the tests with a real one.
 
 use process_hub_admin::gateway::Limits;
 

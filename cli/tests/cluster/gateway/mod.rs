@@ -10,13 +10,13 @@ mod types;
 
 use std::time::Duration;
 
-use driver::{Hub, HubConfig, NodeHandle, Publisher};
 use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tokens, Verb};
 use process_hub_client::{Client, Error};
 use process_hub_durable::Index;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;
+use process_hub_typed::{Hub, HubConfig, NodeHandle, Publisher};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,4 +1,4 @@
-//! The gateway as a proxy or a balancer uses it. `tests/browser` has the tests with nginx.
+//! The gateway as a proxy or a balancer uses it. `hub/tests/browser` has the tests with nginx.
 
 use std::sync::Arc;
 

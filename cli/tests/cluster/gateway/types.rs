@@ -1,10 +1,10 @@
 //! Routes with types: statuses, schemas, principals, and children that must exist.
 
-use driver::ChildError;
 use process_hub_admin::gateway::schemars::JsonSchema;
 use process_hub_admin::gateway::{Endpoint, Fallback, Field, Public, schemars};
 use process_hub_client::{Call, Kind, Query};
 use process_hub_durable::store::Memory;
+use process_hub_typed::ChildError;
 use serde_json::{Value, json};
 
 use super::*;

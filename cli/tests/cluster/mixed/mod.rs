@@ -238,7 +238,7 @@ fn the_manual_shows_this_code_and_these_bytes() {
     fn row<T: Serialize + serde::de::DeserializeOwned>(value: &T) -> [Bytes; 2] {
         [encode_bincode(value, 100).unwrap(), encode(value).unwrap()]
     }
-    let state = || driver::State::of(&13_i64).unwrap().into_bytes();
+    let state = || process_hub_typed::State::of(&13_i64).unwrap().into_bytes();
     for (value, forms) in [
         ("the arguments `10`", row(&Some(10_i64))),
         (r#"the message `{"add":3}`"#, row(&kinds::CounterMessage::Add(3))),

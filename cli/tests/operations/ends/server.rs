@@ -9,10 +9,10 @@ use std::time::Duration;
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::routing::post;
-use driver::{Child, ChildError, Context, Hub, HubConfig, NodeHandle};
 use process_hub_tcp::Node;
 use process_hub_tcp::admin::Admin;
 use process_hub_tcp::kinds::{Counter, CounterMessage};
+use process_hub_typed::{Child, ChildError, Context, Hub, HubConfig, NodeHandle};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 

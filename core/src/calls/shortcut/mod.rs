@@ -1,4 +1,4 @@
-//! Calls between two members that need no step of the core. Only for `process-hub-driver`.
+//! Calls between two members that need no step of the core. Only for `process-hub-typed`.
 //!
 //! A [`Shortcut`] is a state machine of its own for the calls of one hub on one link, so a driver can run it on any
 //! thread. It handles only the usual case: a call reaches a serving instance, and the reply comes soon. The node

@@ -1,4 +1,4 @@
-//! The behaviour of the code that the macros write. `macros/tests` has their compile errors.
+//! The behaviour of the code that the macros write. `crates/macros/tests` has their compile errors.
 
 mod alarms;
 mod attributes;

@@ -11,14 +11,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use driver::Trouble;
-use driver::saved::{
-    Outcome, SavedFile, SavedFileError, SavedPart, SavedState, SavedStateStore, SavedStore, SavedWriter, StateFileError,
-};
 use litemap::LiteMap;
 use process_hub_core::Time;
 use process_hub_core::id::HubId;
 use process_hub_core::saved::files::{self, name as file_name};
+use process_hub_typed::Trouble;
+use process_hub_typed::saved::{
+    Outcome, SavedFile, SavedFileError, SavedPart, SavedState, SavedStateStore, SavedStore, SavedWriter, StateFileError,
+};
 
 use self::states::States;
 use crate::disk::private::{self, TEMP_SUFFIX};

@@ -9,9 +9,9 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use driver::saved::{SavedState, SavedStateStore, StateFile, StateFileError, StateWrite};
 use litemap::LiteMap;
 use process_hub_core::id::HubId;
+use process_hub_typed::saved::{SavedState, SavedStateStore, StateFile, StateFileError, StateWrite};
 
 use super::{DataDirError, check_file_identity, file_name, join_writer, lock_mutex};
 use crate::disk::private;

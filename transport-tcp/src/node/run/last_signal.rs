@@ -6,8 +6,8 @@
 use std::sync::{Mutex, MutexGuard, Once, PoisonError};
 use std::time::{Duration, Instant};
 
-use driver::NodeHandle;
-use driver::leaving::Signals;
+use process_hub_typed::NodeHandle;
+use process_hub_typed::leaving::Signals;
 
 static PROCESS: Mutex<Process> = Mutex::new(Process { presences: 0, last_run: None });
 static LISTENER: Once = Once::new();

@@ -18,8 +18,8 @@ use std::panic::resume_unwind;
 use std::thread;
 use std::time::Duration;
 
-use driver::NodeHandle;
-use driver::leaving::{SignalLeaveError, Signals, close_service, fail_probes};
+use process_hub_typed::NodeHandle;
+use process_hub_typed::leaving::{SignalLeaveError, Signals, close_service, fail_probes};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Level;
 use tracing::subscriber::NoSubscriber;

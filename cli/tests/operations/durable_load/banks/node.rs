@@ -3,10 +3,10 @@
 use std::error::Error;
 
 use clap::Parser;
-use driver::prelude::*;
 use process_hub_durable::Budget;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::AnyStore;
+use process_hub_typed::prelude::*;
 use serde::{Deserialize, Serialize};
 
 #[derive(Serialize, Deserialize)]

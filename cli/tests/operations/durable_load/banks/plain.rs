@@ -5,8 +5,8 @@ mod node;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use driver::{ChildError, Publisher};
 use process_hub_durable::prelude::*;
+use process_hub_typed::{ChildError, Publisher};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

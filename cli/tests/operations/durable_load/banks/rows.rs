@@ -6,9 +6,9 @@ mod node;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use driver::prelude::*;
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Log, Map, Rows};
+use process_hub_typed::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

@@ -1,0 +1,171 @@
+//! A node's report on itself.
+//!
+//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
+
+use std::collections::BTreeMap;
+
+use process_hub_core::MemberState;
+use process_hub_durable::{DurableHub, Workload, is_shard};
+use process_hub_typed::layer::{Layer, Traffic};
+use process_hub_typed::{Hub, HubCheckup, NodeHandle, Runtime};
+
+use crate::http::error::ApiError;
+use crate::http::refusals::closed;
+use crate::reports::rows;
+use crate::reports::scan::scan;
+use crate::reports::traffic::Sum;
+use crate::shared::api::checkup::{
+    CertificateRow, CheckupRow, HubCheckupRow, HubReport, NotReadyRow, RecentCalls, RecentWork, Report, millis, unix_ms,
+};
+
+/// The recent calls of a quiet kind reach back until there are enough, or for two minutes.
+const MIN_RECENT_CALLS: u64 = 10;
+const MAX_PERIODS: usize = 24;
+const SHARDS_PER_KIND: usize = 256;
+
+pub(crate) async fn report(node: &NodeHandle) -> Result<Report, ApiError> {
+    let hub = |hub: &Hub| HubReport {
+        row: rows::hub_row(hub),
+        settings: rows::settings_row(hub),
+        steering: rows::steering_row(hub),
+    };
+    let checkup = checkup_row(node).await?;
+    let members = rows::member_rows(node);
+    let hubs = node.hubs().iter().map(hub).collect();
+    Ok(Report { health: rows::health_row(node), members, hubs, checkup, ahead_ms: Some([0, 0]) })
+}
+
+pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiError> {
+    let checkup = node.checkup().await.map_err(|_| closed())?;
+    let stats = node.stats();
+    let members = node.members();
+    let up = members.iter().filter(|info| info.state == MemberState::Up);
+    let mut hubs = BTreeMap::new();
+    for (hub, own) in checkup.hubs.into_iter().filter_map(|own| Some((node.get_hub(&own.id)?, own))) {
+        hubs.insert(own.id.to_string(), with_down_shards(hub_row(&hub, own), hub).await?);
+    }
+
+    let certificate = checkup.certificate;
+    Ok(CheckupRow {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        protocol: process_hub_core::wire::PROTOCOL,
+        clock_ms: unix_ms(checkup.clock),
+        listen: node.listens_at().to_string(),
+        addresses: up.map(|info| (info.member.node.to_string(), info.addr.to_string())).collect(),
+        certificate: certificate.map(|it| CertificateRow { from_ms: unix_ms(it.start), until_ms: unix_ms(it.end) }),
+        joins: checkup.joins,
+        join_addresses: checkup.join_addresses.iter().map(ToString::to_string).collect(),
+        silent_address: checkup.silent_address.map(|addr| addr.to_string()),
+        previous_cookie: checkup.has_previous_cookie,
+        weak_cookie: checkup.has_weak_cookie,
+        data_dir: checkup.has_data_dir,
+        stalls: checkup.stalls,
+        longest_stall_ms: millis(checkup.longest_stall),
+        timeout_factor: stats.timeout_factor,
+        blocked_children: stats.children_blocked,
+        hubs,
+    })
+}
+
+/// Counts the shards among the children that are down.
+async fn with_down_shards(mut row: HubCheckupRow, hub: Hub) -> Result<HubCheckupRow, ApiError> {
+    if row.down_children > 0 {
+        let has_kinds = !hub.durables().kinds().is_empty();
+        let count = |layer: Layer| {
+            let mut shards = 0;
+            let others = layer.page(None, 1, |it| {
+                let is_shard = it.spec().filter(|_| it.nodes().next().is_none()).map(is_shard);
+                shards += usize::from(is_shard == Some(true));
+                is_shard == Some(false)
+            });
+            (shards, others)
+        };
+
+        // The hub's count is some seconds old, and the registry's includes children that are merely starting.
+        let (shards, others) = scan(hub, count).await?;
+        // A node without durable kinds may still know the shards of a kind that was never retired.
+        if shards == 0 && !has_kinds {
+            return Ok(row);
+        }
+
+        row.down_children = row.down_children.min(shards + others.total);
+        row.down_shards = row.down_children.min(shards);
+        row.down_child = others.children.first().map(|(id, _)| id.to_string()).or(row.down_child);
+    }
+
+    Ok(row)
+}
+
+fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
+    // Include the readiness in this report, so that `doctor` need not request `/v1/ready`. After a request to that
+    // route, the node would assume that a load balancer polls it, and would delay leaving the cluster.
+    let not_ready = hub.readiness().err().map(|why| NotReadyRow {
+        code: why.code().to_owned(),
+        message: why.to_string(),
+        hint: rows::hint(why).to_owned(),
+    });
+    let durables = hub.durables();
+
+    // In this order, a message never looks more overdue than it is old.
+    let overdue = durables.overdue();
+    let backlog = durables.backlog();
+
+    let layer = Layer::of(hub);
+    let store_failure = durables.store_failure();
+    let mut symptoms = layer.vitals().symptoms(layer.now());
+
+    // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too
+    symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));
+    symptoms.extend(durables.store_risks());
+
+    // Finding `store_bloated` (warning): while old versions pile up in [PostgreSQL](../durable/postgres.md#vacuum), or
+    //   in [SQLite's log](../durable/stores.md#sqlite)
+    symptoms.extend(durables.store_bloat().map(|bloat| bloat.symptom("store_bloated")));
+    HubCheckupRow {
+        not_ready,
+        first_start: hub.config().first_start,
+        locks: checkup.locks,
+        lost_states: checkup.lost_states,
+        duplicates: checkup.duplicates,
+        shards: durables.kinds().len() * SHARDS_PER_KIND,
+        down_children: checkup.down_children,
+        down_shards: 0,
+        down_child: checkup.down_child.map(|id| id.to_string()),
+        unsaved_ms: millis(checkup.unsaved),
+        crowded: checkup.crowded,
+        many_forgotten: checkup.many_forgotten,
+        options: layer.local_options(),
+        store_failure: store_failure.map(|error| error.to_string()),
+        lost_writes: durables.lost_writes().map(|error| error.to_string()),
+        overdue_ms: millis(overdue),
+        oldest_unsent_ms: millis(backlog.oldest_unsent),
+        parked_messages: backlog.parked,
+        maintenance: durables.maintenance().map(Into::into),
+        symptoms,
+        calls: layer
+            .vitals()
+            .traffic(layer.now())
+            .into_iter()
+            .map(|(kind, it)| (kind, recent_calls(it)))
+            .collect(),
+        work: durables.workloads().into_iter().map(recent_work).collect(),
+    }
+}
+
+fn recent_calls(traffic: Traffic) -> RecentCalls {
+    let sum = |periods| Sum::from_iter(traffic.periods.iter().take(periods));
+    let enough = (Traffic::RECENT..MAX_PERIODS).find(|periods| sum(*periods).calls >= MIN_RECENT_CALLS);
+    let Sum { calls, errors, .. } = sum(enough.unwrap_or(MAX_PERIODS));
+    RecentCalls { calls, errors, last_error: traffic.last_error }
+}
+
+fn recent_work(Workload { kind, sort, activity, traffic, waiting_ms, is_paused, .. }: Workload) -> RecentWork {
+    RecentWork {
+        kind,
+        sort,
+        activity,
+        recent: traffic.map(recent_calls).unwrap_or_default(),
+        waiting_ms,
+        paused: is_paused,
+    }
+}

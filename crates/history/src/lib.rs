@@ -1,0 +1,6 @@
+//! The history of a run of ProcessHub nodes: [`checks`] judges it, and [`viewer`] shows it.
+
+#![forbid(unsafe_code)]
+
+pub mod checks;
+pub mod viewer;

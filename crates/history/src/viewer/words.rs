@@ -1,0 +1,333 @@
+//! Short descriptions of inputs, effects and messages.
+
+use std::fmt::Write;
+
+use process_hub_core::driver::{ChildEvent, Contents, Effect, Input, LinkEvent, Packet, Reply, Request};
+use process_hub_core::id::{ChildId, HubId};
+use process_hub_core::request::{StartOutcome, StopOutcome};
+use process_hub_core::spec::Role;
+use process_hub_core::steering::Steer;
+use process_hub_core::{DialFailure, ExitReason};
+
+use crate::viewer::history::{Act, What};
+
+/// The maximum length of a description, in characters.
+const MAX_DESCRIPTION_CHARS: usize = 400;
+
+/// The fallback description of a value, derived from its `Debug` output: `BatchAck { up_to: Some(3) }` becomes
+/// `batch ack (up to 3)`.
+fn describe_debug(value: &dyn std::fmt::Debug) -> String {
+    let debugged = format!("{value:?}");
+    let mut rest = debugged.as_str();
+    let mut words = String::new();
+    let mut closers = Vec::new();
+    while let Some(first) = rest.chars().next()
+        && words.len() <= 4 * MAX_DESCRIPTION_CHARS
+    {
+        let (name, after) = rest.split_at(rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len()));
+        rest = if first == '"' {
+            let (quoted, after) = rest.split_at(quoted_len(rest));
+            words += quoted;
+            after
+        } else if let Some(inner) = after.strip_prefix(" { ").or_else(|| after.strip_prefix('(')) {
+            let (opener, closer) = match name {
+                "Some" | "Ok" => (String::new(), ""),
+                "" => ("(".to_owned(), ")"),
+                _ => (lowercase_name(name) + " (", ")"),
+            };
+            words += &opener;
+            closers.push(closer);
+            inner
+        } else if let Some(after) = rest.strip_prefix(" }").or_else(|| rest.strip_prefix(')')) {
+            words += closers.pop().unwrap_or(")");
+            after
+        } else if name.is_empty() {
+            words.push(first);
+            &rest[first.len_utf8()..]
+        } else if after.starts_with(": ") {
+            words += &name.replace('_', " ");
+            &after[1..]
+        } else {
+            // Lowercase only `None` and a name that is the whole `Debug` output. Other words may be names of children
+            // or nodes, so leave them unchanged.
+            words += &if name == "None" || name == debugged {
+                lowercase_name(name)
+            } else {
+                name.to_owned()
+            };
+            after
+        };
+    }
+
+    truncate(words)
+}
+
+/// The length of the string literal with which `text` begins.
+fn quoted_len(text: &str) -> usize {
+    let mut escaped = true;
+    let end = text.find(|c| {
+        let ends = c == '"' && !escaped;
+        escaped = c == '\\' && !escaped;
+        ends
+    });
+    end.map_or(text.len(), |end| end + 1)
+}
+
+pub(crate) fn truncate(mut text: String) -> String {
+    if let Some((at, _)) = text.char_indices().nth(MAX_DESCRIPTION_CHARS) {
+        text.truncate(at);
+        text.push('…');
+    }
+    text
+}
+
+pub(crate) fn role(role: Role) -> String {
+    match role {
+        Role::Active => "active".to_owned(),
+        Role::Passive => "passive".to_owned(),
+    }
+}
+
+/// The kind and the description of an input. [`describe_message`] describes the contents of a message.
+pub(crate) fn describe_input(input: &Input) -> (What, String) {
+    match input {
+        Input::Tick => (What::Tick, "its timer ticks".to_owned()),
+        Input::Message { from, message } => {
+            (What::Message, format!("receives {} from {}", message_type(message), from.node))
+        }
+        Input::Frame { from, bytes } => {
+            (What::Message, format!("receives a frame of {} bytes from {}", bytes.len(), from.node))
+        }
+        Input::Link(event) => (What::Link, describe_link_event(event)),
+        Input::Request { id, request } => (What::Request, format!("request {}: {}", id.0, describe_request(request))),
+        Input::Child { sequence, event, .. } => {
+            let description = match event {
+                ChildEvent::Started => What::Started,
+                ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => What::Ended,
+                _ => What::Child,
+            };
+            (description, truncate(format!("instance {sequence} {}", child(event))))
+        }
+        other => (What::Other, describe_debug(other)),
+    }
+}
+
+fn describe_link_event(event: &LinkEvent) -> String {
+    match event {
+        LinkEvent::Up { member, .. } => format!("the link to {} opens", member.node),
+        LinkEvent::Down { member } => format!("the link to {} closes", member.node),
+        LinkEvent::Congested { member } => format!("the link to {} is congested", member.node),
+        LinkEvent::Drained { member } => format!("the link to {} is no longer congested", member.node),
+        LinkEvent::Unanswered { addr } => format!("the handshake with {addr} gets no answer"),
+        LinkEvent::Failed { addr, reason, .. } => {
+            let why = match reason {
+                DialFailure::Refused => "the connection was refused",
+                DialFailure::Unreachable => "it is unreachable",
+                DialFailure::Rejected => "the handshake fails",
+                DialFailure::Myself => "that is this node",
+                DialFailure::Duplicate => "one is open already",
+            };
+
+            format!("opens no link to {addr}: {why}")
+        }
+        other => describe_debug(other),
+    }
+}
+
+fn child(event: &ChildEvent) -> String {
+    match event {
+        ChildEvent::Started => "has started".to_owned(),
+        ChildEvent::StartFailed { reason } => format!("fails to start: {reason}"),
+        ChildEvent::Exited { reason: ExitReason::Normal } => "is done".to_owned(),
+        ChildEvent::Exited { reason: ExitReason::Shutdown } => "has stopped".to_owned(),
+        ChildEvent::Exited { reason: ExitReason::Killed } => "did not stop in time and is killed".to_owned(),
+        ChildEvent::Exited { reason: ExitReason::Error(error) } => format!("fails: {error}"),
+        ChildEvent::Replied { call, reply: Ok(_) } => format!("answers a call from {}", call.caller.node),
+        ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
+        ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
+        ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
+        ChildEvent::Idle => "is idle".to_owned(),
+        ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
+        ChildEvent::State { state: Ok(state), .. } => {
+            format!("hands over {} bytes of state", state.len())
+        }
+        ChildEvent::State { state: Err(error), .. } => {
+            format!("cannot hand its state over: {error}")
+        }
+        ChildEvent::StateTaken { result: Ok(()) } => "has taken the state over".to_owned(),
+        ChildEvent::StateTaken { result: Err(error) } => format!("rejects the state: {error}"),
+        ChildEvent::ServingBegun { result: Ok(()) } => "has begun to serve".to_owned(),
+        ChildEvent::ServingBegun { result: Err(error) } => format!("cannot begin to serve: {error}"),
+        other => format!("reports: {}", describe_debug(other)),
+    }
+}
+
+fn describe_request(request: &Request) -> String {
+    match request {
+        Request::Start { children, .. } => {
+            let ids: Vec<_> = children.iter().map(|spec| spec.id.as_str()).collect();
+            truncate(format!("start {}", ids.join(" ")))
+        }
+        Request::Stop { ids, .. } => {
+            let ids: Vec<_> = ids.iter().map(|id| id.as_str()).collect();
+            truncate(format!("stop {}", ids.join(" ")))
+        }
+        Request::ChangeMetadata { id, .. } => format!("change the metadata of {id}"),
+        Request::Watch { id, .. } => format!("watch {id}"),
+        Request::Monitor { id, pid, .. } => format!("watch {id} ({pid})"),
+        Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
+        Request::Call { to, .. } => format!("call {}", to.id()),
+        Request::Send { to, options, .. } if options.is_call => format!("call {}", to.id()),
+        Request::Cast { to, .. } | Request::Send { to, .. } => {
+            format!("cast to {}", to.id())
+        }
+        Request::Restore { part, .. } => format!("restore {} children of {}", part.len(), part.by()),
+        Request::OpenHub(config, _) => format!("open hub {}", config.id),
+        Request::Steer { act: Steer::Set { name, value }, .. } => format!("set {name} to {value} on all nodes"),
+        Request::Steer { act: Steer::Migrate { id, to, .. }, .. } => format!("move {id} to {to}"),
+        Request::Steer { act, .. } => describe_debug(act),
+        Request::Leave { deadline } => format!("leave within {deadline:?}"),
+        other => describe_debug(other),
+    }
+}
+
+fn describe_reply(reply: &Reply) -> String {
+    match reply {
+        Reply::Start(Ok(StartOutcome::Done(result))) => {
+            let started: Vec<_> = result.cids().map(|id| id.as_str()).collect();
+            let mut text = format!("started {}", started.join(" "));
+            for failure in result.errors() {
+                // Writing to a String cannot fail.
+                let _ = write!(text, "; {} not: {}", failure.id, failure.reason);
+            }
+
+            truncate(text)
+        }
+        Reply::Opened(Ok(())) | Reply::Restored(Ok(())) | Reply::Reset(Ok(())) => "done".to_owned(),
+        Reply::Call(Ok(reply)) => format!("the child's reply of {} bytes", reply.len()),
+        Reply::Cast(Ok(())) => "sent".to_owned(),
+        Reply::Call(Err(error)) | Reply::Cast(Err(error)) => truncate(error.to_string()),
+        Reply::Start(Err(error)) => truncate(error.to_string()),
+        Reply::Stop(Err(error)) => truncate(error.to_string()),
+        Reply::Steered(Err(error)) => truncate(error.to_string()),
+        Reply::MetadataChanged(Err(error)) => truncate(error.to_string()),
+        Reply::Ended(Ok(reason)) => describe_debug(reason),
+        Reply::Ended(Err(error)) => truncate(error.to_string()),
+        Reply::GetOrStart(Err(error)) => truncate(error.to_string()),
+        Reply::GetOrStart(Ok(outcome)) => describe_debug(outcome),
+        Reply::Steered(Ok(done)) => describe_debug(done),
+        Reply::Stop(Ok(StopOutcome::Done(result))) => {
+            let stopped: Vec<_> = result.cids().map(|id| id.as_str()).collect();
+            truncate(format!("stopped {}", stopped.join(" ")))
+        }
+        other => describe_debug(other),
+    }
+}
+
+/// Describes an effect. Returns `None` for effects that are recorded as messages or state changes.
+pub(crate) fn describe_effect(effect: &Effect) -> Option<Act> {
+    Some(match effect {
+        Effect::Send { .. } | Effect::RegistryChanged { .. } | Effect::ViewChanged { .. } => return None,
+        Effect::Start { hub, spec, pid, token, role: part, standby } => Act::Start {
+            hub: hub.as_str().to_owned(),
+            child: spec.id.as_str().to_owned(),
+            seq: pid.sequence,
+            role: if *standby { "standby".to_owned() } else { role(*part) },
+            token: token.to_string(),
+        },
+        Effect::Stop { hub, id, sequence, why, .. } => Act::Stop {
+            hub: hub.as_str().to_owned(),
+            child: id.as_str().to_owned(),
+            seq: *sequence,
+            why: describe_debug(why),
+        },
+        Effect::SetRole { hub, id, sequence, role: part, token } => {
+            describe_role_change(hub, id, *sequence, role(*part), token.to_string())
+        }
+        // `Serve` ends a handover's `frozen` or `standby` phase. Only children with a single copy have those phases, so
+        // the new role is always active.
+        Effect::Serve { hub, id, sequence, token } => {
+            describe_role_change(hub, id, *sequence, role(Role::Active), token.to_string())
+        }
+        Effect::TakeState { hub, id, sequence, .. } => {
+            describe_role_change(hub, id, *sequence, "frozen".to_owned(), String::new())
+        }
+        Effect::Reply { id, reply } => Act::Reply { text: format!("request {}: {}", id.0, describe_reply(reply)) },
+        Effect::Hook { event, .. } => Act::Hook { text: describe_debug(event) },
+        Effect::Deliver { id, sequence, call, .. } => {
+            let description = if call.is_some() { "a call" } else { "a cast" };
+            Act::Other { text: format!("deliver {description} to {id}, instance {sequence}") }
+        }
+        Effect::Trace(trace) => {
+            let span = trace.context().map_or_else(|| "on this node".to_owned(), ToString::to_string);
+            Act::Other { text: format!("the next message continues the span {span}") }
+        }
+        Effect::Dial { addr } => Act::Other { text: format!("connect to {addr}") },
+        Effect::Hangup { member, reason } => {
+            Act::Other { text: format!("close the link to {}: {reason}", member.node) }
+        }
+        Effect::GiveState { id, sequence, state, .. } => Act::Other {
+            text: format!("give {} bytes of state to {id}, instance {sequence}", state.len()),
+        },
+        other => Act::Other { text: describe_debug(other) },
+    })
+}
+
+fn describe_role_change(hub: &HubId, id: &ChildId, seq: u64, role: String, token: String) -> Act {
+    Act::Role { hub: hub.as_str().to_owned(), child: id.as_str().to_owned(), seq, role, token }
+}
+
+/// The type of a message: its variant name in lowercase words.
+pub(crate) fn message_type(message: &Packet) -> String {
+    match message.contents() {
+        Contents::Hub(body) => lowercase_name(&format!("{body:?}")),
+        _ => lowercase_name(&format!("{message:?}")),
+    }
+}
+
+/// The leading name of a `Debug` output in lowercase words: `BatchAck { .. }` becomes `batch ack`.
+fn lowercase_name(debugged: &str) -> String {
+    let name = debugged.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
+    let mut words = String::with_capacity(name.len() + 2);
+    for c in name.chars() {
+        if c.is_uppercase() && !words.is_empty() {
+            words.push(' ');
+        }
+        words.extend(c.to_lowercase());
+    }
+
+    words
+}
+
+/// Whether a message only keeps links and membership alive.
+pub(crate) fn is_liveness_message(message: &Packet) -> bool {
+    matches!(message.contents(), Contents::Keepalive | Contents::Datagram(_))
+}
+
+/// Describes the contents of a message.
+pub(crate) fn describe_message(message: &Packet) -> String {
+    match message.contents() {
+        Contents::Keepalive => String::new(),
+        Contents::Datagram(len) => format!("{len} bytes"),
+        Contents::Hub(body) => describe_debug(body),
+        Contents::Relay(to, body) => truncate(format!("to {to}: {}", describe_debug(body))),
+        Contents::Relayed(origin, body) => truncate(format!("of {origin}: {}", describe_debug(body))),
+        _ => describe_debug(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn descriptions_strip_only_debug_syntax() {
+        for (debugged, words) in [
+            ("BatchAck { up_to: Some(3), by: None }", "batch ack (up to 3, by none)"),
+            ("NotNeeded", "not needed"),
+            ("Moved([(Änne_B, 1)])", "moved ([(Änne_B, 1)])"),
+            (r#"Failed { reason: "a \" Some(b) }" }"#, r#"failed (reason "a \" Some(b) }")"#),
+            (") \"open", ") \"open"),
+        ] {
+            assert_eq!(super::describe_debug(&format_args!("{debugged}")), words);
+        }
+    }
+}
