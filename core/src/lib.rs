@@ -64,84 +64,60 @@
 
 extern crate alloc;
 
-// Declared first, so that all later modules can use their macros.
+// Declared first, so that all later modules can use its macros.
 #[macro_use]
-mod invariant;
-#[macro_use]
-mod rare;
+mod util;
 
-mod api;
-mod calls;
-#[doc(hidden)]
-pub mod causes;
-pub mod config;
-#[doc(hidden)]
-pub mod content;
+// The five topics of the design.
 mod coordinator;
-mod disk;
-pub mod driver;
-mod few;
-mod founding;
 pub mod hashing;
-#[doc(hidden)]
-pub mod host;
-#[cfg(feature = "internals")]
-pub mod internals;
-#[doc(hidden)]
-pub mod leave;
-pub mod links;
-#[doc(hidden)]
-pub mod log;
-#[doc(hidden)]
-pub mod log_backoff;
-mod membership;
 mod migration;
-mod monitors;
-mod node;
-mod ordered;
-mod overdue;
-mod peers;
-mod placement;
-mod protocol;
 pub mod quorum;
 pub mod registry;
-mod requests;
-mod sabotage;
-mod settings;
-mod site;
-mod small_map;
-mod step;
-mod supervision;
-mod swim;
-mod sync;
-mod trials;
-mod view;
-pub mod wire;
-mod work;
 
-use api::time;
-pub use api::{hook, id, metadata, monitor, request, saved, spec, steering, strategy};
+mod api;
+mod children;
+mod membership;
+mod node;
+mod placement;
+mod site;
+mod step;
+mod sync;
+mod testing;
+pub mod wire;
+
 #[doc(hidden)]
-pub use calls::shortcut;
+pub use api::host;
+use api::time;
+pub use api::{config, driver, hook, id, metadata, monitor, request, saved, spec, steering, strategy};
+#[doc(hidden)]
+pub use children::calls::shortcut;
 pub use coordinator::Hub;
 pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason};
-#[doc(hidden)]
-pub use invariant::CHECKS_INVARIANTS;
-#[doc(inline)]
-pub use leave::LeaveAccount;
+pub use membership::peers::departure::{NeededForQuorum, Stayed};
+pub use membership::peers::forget::Crowded;
+pub use membership::peers::readiness::NotReady;
+pub use membership::peers::takeover::{LastCopies, Mismatch, NotTaking};
+pub use membership::settings::Difference;
 #[doc(hidden)]
 pub use migration::WaitingState;
+#[doc(hidden)]
+pub use migration::trials::RefusedState;
+#[doc(hidden)]
+pub use node::leave;
+#[doc(inline)]
+pub use node::leave::LeaveAccount;
+pub use node::links;
+pub use node::overdue::{Awaited, Overdue, OverdueStop};
 pub use node::{Breach, BreachKind, MemberInfo, MemberState, Node};
-pub use overdue::{Awaited, Overdue, OverdueStop};
-pub use peers::departure::{NeededForQuorum, Stayed};
-pub use peers::forget::Crowded;
-pub use peers::readiness::NotReady;
-pub use peers::takeover::{LastCopies, Mismatch, NotTaking};
 #[cfg(any(test, feature = "buggify"))]
 pub use placement::Grant;
-pub use protocol::{Attributes, Phase};
 pub use quorum::margin::{Lock, Margin};
-pub use settings::Difference;
+#[cfg(feature = "internals")]
+pub use testing::internals;
 pub use time::Time;
 #[doc(hidden)]
-pub use trials::RefusedState;
+pub use util::invariant::CHECKS_INVARIANTS;
+#[doc(hidden)]
+pub use util::{causes, content, log, log_backoff};
+pub use wire::protocol::{Attributes, Phase};

@@ -101,7 +101,7 @@ fn assert_current(path: &str, rows: impl Iterator<Item = (usize, [String; 3])>) 
 
 /// The codes of the reasons why a node is not ready, as a table's cell.
 fn not_ready() -> String {
-    let core = read("core/src/peers/readiness.rs");
+    let core = read("core/src/membership/peers/readiness.rs");
     let codes = literals(&core).filter(|(before, _)| before.ends_with("=>"));
     Vec::from_iter(codes.map(|(_, code)| format!("`{code}`"))).join(", ")
 }
@@ -220,7 +220,7 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
 fn the_metrics_are_current() {
     let source = |path| files(path).join("\n");
     let measure = source("crates/typed/src/event_loop/reporting/measure.rs");
-    let stats = source("crates/typed/src/stats.rs");
+    let stats = source("crates/typed/src/observe/stats.rs");
     let mut rows = named_metrics(measure.split_once("fn describe()").unwrap().1, "process_");
     rows.extend(named_metrics(&source("crates/durable/src"), "process_hub_durable_"));
     rows.extend(named_metrics(&source("crates/admin/src/findings/metric.rs"), "process_"));

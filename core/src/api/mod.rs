@@ -1,6 +1,9 @@
-//! The values that users and drivers share: identifiers, specs, outcomes of requests, hook events.
+//! The values that users and drivers share: identifiers, specs, settings, inputs, effects and outcomes.
 
+pub mod config;
+pub mod driver;
 pub mod hook;
+pub mod host;
 pub mod id;
 pub mod metadata;
 pub mod monitor;

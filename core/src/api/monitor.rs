@@ -3,9 +3,9 @@
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::id::{ChildId, HubId, RequestId, Token};
 #[doc(hidden)]
-pub use crate::monitors::list::WatchList;
+pub use crate::children::monitors::list::WatchList;
+use crate::id::{ChildId, HubId, RequestId, Token};
 
 /// Where in a child's life a watch begins.
 // This type travels with a watcher's state, so new variants go at the end.

@@ -12,10 +12,10 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::disk::SavedState;
 use crate::id::{Boot, HubId, Member};
-use crate::protocol::{WireAttached, WireContext, WireEntry};
+pub use crate::membership::disk::SavedState;
 use crate::spec::ChildSpec;
+use crate::wire::protocol::{WireAttached, WireContext, WireEntry};
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
 /// One part of a snapshot of the children that a hub should run. Its bytes ([`SavedPart::encode`]) do not depend on the

@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use crate::config::{ConfigError, limits};
 use crate::hashing::MAX_WEIGHT;
 use crate::id::{ChildId, HubId, NodeId, Pid};
-use crate::settings::Difference;
+use crate::membership::settings::Difference;
 use crate::spec::{Labels, Role};
 
 /// An operator's command to a hub, mostly about which nodes its children run on.

@@ -8,13 +8,13 @@ use smallvec::SmallVec;
 use crate::coordinator::Hub;
 use crate::id::{ChildId, Member, NodeId};
 use crate::placement::{Cause, Report};
-use crate::protocol::{Batch, Phase, RowState, WireEntry, WireFailure, WireGrant};
 use crate::registry::{Dot, Key, Row};
 use crate::request::ChildFailure;
+use crate::step::outbox::resolve;
 use crate::step::{Step, truncate_error};
-use crate::sync::outbox::resolve;
 use crate::sync::stream::Arrival;
 use crate::sync::{Channel, receive_rumor};
+use crate::wire::protocol::{Batch, Phase, RowState, WireEntry, WireFailure, WireGrant};
 
 /// The defect `AnswerLate` omits the acknowledgement of one batch in this many.
 const ANSWER_LATE_PERIOD: u64 = 8;

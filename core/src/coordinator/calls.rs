@@ -2,7 +2,7 @@
 
 use alloc::vec::Vec;
 
-use crate::calls::{Calls, Routes};
+use crate::children::calls::{Calls, Routes};
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Queued};
 use crate::id::{ChildId, RequestId};

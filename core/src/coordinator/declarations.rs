@@ -8,13 +8,13 @@ use crate::coordinator::Hub;
 use crate::driver::Effect;
 use crate::hook::HookEvent;
 use crate::id::{ChildId, Member, NodeId};
-use crate::protocol::{Assignment, Phase, VersionedMetadata, WireAssign, WireEntry, WireMetadata};
 use crate::registry::{AttachOutcome, Context, DeclareOutcome, Dot, Key, Row};
 use crate::request::ChildFailure;
 use crate::spec::{ChildSpec, Restart};
 use crate::step::Step;
-use crate::sync::outbox::resolve;
+use crate::step::outbox::resolve;
 use crate::time::Time;
+use crate::wire::protocol::{Assignment, Phase, VersionedMetadata, WireAssign, WireEntry, WireMetadata};
 
 const LOG: &str = "process_hub_core::hub::repair";
 
@@ -88,7 +88,7 @@ impl Hub {
     pub(super) fn warn_if_closed_unseen(&self, theirs: &Context, key: &Key, dot: Dot) {
         let Member { node, boot } = self.site.registry.origin_of(dot);
         if theirs.last_closed_boot(node) >= Some(*boot) && !self.site.registry.is_origin_closed(dot) {
-            crate::log::warn!(
+            crate::util::log::warn!(
                 target: LOG,
                 hub = %self.site.config().id, child = %key.id, declared_by = %node,
                 "the child is dropped, because other nodes count the run of the node that declared it as over: that \
@@ -106,7 +106,7 @@ impl Hub {
         }
 
         if keys > limits::METADATA_KEYS {
-            crate::log::warn!(
+            crate::util::log::warn!(
                 hub = %step.hub, child = %key.id, keys, limit = limits::METADATA_KEYS,
                 "the child's metadata has too many keys, so no change can raise their number: keep such data in the \
                  child's state"

@@ -6,9 +6,9 @@ use alloc::collections::BTreeMap;
 use crate::coordinator::Hub;
 use crate::id::{Member, NodeId};
 use crate::node::Node;
-use crate::protocol::HubMessage;
 use crate::registry::{Dot, Key};
-use crate::sabotage::Sabotage;
+use crate::util::sabotage::Sabotage;
+use crate::wire::protocol::HubMessage;
 
 /// State that some of the deliberate defects need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -17,7 +17,7 @@ pub(crate) struct Defects {
     pub(super) lost_stream_positions: BTreeMap<Member, crate::sync::stream::Inbound>,
     /// For `AcceptOldBoot`: each member's last batch of rows, which is replayed after the member restarts.
     pub(super) batches_to_replay:
-        BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
+        BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::wire::protocol::Batch>)>,
     pub(super) leaked_messages: alloc::vec::Vec<HubMessage>,
     /// Consecutive anti-entropy rounds during which the hub was settled.
     pub(super) settled_rounds: u32,

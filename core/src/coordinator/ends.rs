@@ -6,8 +6,8 @@ use crate::coordinator::Hub;
 use crate::driver::{Effects, ExitReason, StopReason};
 use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
 use crate::monitor::{EndReason, WatchMark};
+use crate::site::supervision::idle_starts_to_remove;
 use crate::step::{Step, truncate_error};
-use crate::supervision::idle_starts_to_remove;
 use crate::time::Time;
 
 impl Hub {

@@ -8,12 +8,12 @@ use smol_str::SmolStr;
 use crate::coordinator::Hub;
 use crate::driver::{ChildEvent, ExitReason, StopReason};
 use crate::hook::HookEvent;
-use crate::protocol::RowState;
+use crate::migration::trials::FailedIn;
 use crate::registry::{Dot, Row};
+use crate::site::supervision::{announce_started, describe_exit, emit_role, ends_child};
 use crate::spec::{ChildSpec, Role};
 use crate::step::{Step, truncate_error};
-use crate::supervision::{announce_started, describe_exit, emit_role, ends_child};
-use crate::trials::FailedIn;
+use crate::wire::protocol::RowState;
 
 impl Hub {
     pub(super) fn handle_child_event(&mut self, step: &mut Step<'_>, sequence: u64, event: ChildEvent) {

@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 use crate::config::Distribution;
 use crate::coordinator::Hub;
 use crate::id::{Boot, ChildId, NodeId};
-use crate::peers::takeover::Mismatch;
-use crate::protocol::{Attributes, Phase, RowState};
+use crate::membership::peers::takeover::Mismatch;
+use crate::membership::view::{Members, View, ViewMember};
 use crate::registry::{Key, RangeStart, Record};
 use crate::steering::{Change, Copy, Explanation, Move, NodeSteering, Obstacle, Plan, Rule, SteerError, Steering};
 use crate::time::Time;
-use crate::view::{Members, View, ViewMember};
+use crate::wire::protocol::{Attributes, Phase, RowState};
 
 /// The move that a child would make if the view changed from `before` to `after`; `None` if its owners stay the same.
 fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
@@ -28,7 +28,7 @@ fn predicted_move(before: &View, after: &View, key: &Key, record: &Record) -> Op
         return None;
     }
 
-    let names = |nodes: crate::view::Owners<'_>| nodes.into_iter().cloned().collect();
+    let names = |nodes: crate::membership::view::Owners<'_>| nodes.into_iter().cloned().collect();
     Some(Move { id: key.id.clone(), from: names(from), to: names(to) })
 }
 

@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 
 use crate::coordinator::Hub;
 use crate::hashing::Ring;
+use crate::membership::peers::peer::Peer;
 use crate::membership::{Fact, Membership, Update};
-use crate::peers::peer::Peer;
 use crate::step::Step;
-use crate::work::Job;
+use crate::step::work::Job;
 
 impl Hub {
     /// Changes the membership, and then acts on the facts of that change. Each method that takes an [`Update`] is

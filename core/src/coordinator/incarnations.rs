@@ -4,8 +4,8 @@ use alloc::collections::BTreeSet;
 
 use crate::coordinator::Hub;
 use crate::id::{Boot, Member};
-use crate::protocol::WireContext;
 use crate::registry::{ALL_STARTS, Dot};
+use crate::wire::protocol::WireContext;
 
 const LOG: &str = "process_hub_core::hub::presence";
 
@@ -54,7 +54,7 @@ impl Hub {
 
         let Some((live, known_as)) = self.site.registry.rename_origin(&former, &new) else { return };
         if former.boot == closed && !live.is_empty() {
-            crate::log::warn!(
+            crate::util::log::warn!(
                 target: LOG,
                 hub = %self.site.config().id, children = live.len(),
                 "other nodes have forgotten this node and dropped the record of its starts, so it declares its children \

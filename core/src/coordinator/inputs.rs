@@ -5,14 +5,14 @@ use core::time::Duration;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use crate::children::requests::Caller;
 use crate::coordinator::Hub;
 use crate::driver::{ChildEvent, DropCause, Effect, LoadSample, Reply, Request};
 use crate::id::{ChildId, Member, NodeId, RequestId};
 use crate::membership::Membership;
-use crate::protocol::{HubMessage, Phase};
 use crate::registry::Key;
-use crate::requests::Caller;
 use crate::step::{Delivery, Step};
+use crate::wire::protocol::{HubMessage, Phase};
 
 /// An input to a hub's state machine.
 #[derive(Clone, Debug, PartialEq)]

@@ -9,13 +9,13 @@ use crate::coordinator::rows::RowEnd;
 use crate::driver::{Effect, ExitReason, StopReason};
 use crate::hook::HookEvent;
 use crate::id::Pid;
-use crate::protocol::{Act, RowState};
+use crate::migration::trials::FailedIn;
 use crate::registry::{Dot, Key, ME, Row};
 use crate::request::ChildFailure;
+use crate::site::supervision::{LocalInstance, announce_started, announce_superseded, emit_role, note_moving};
 use crate::spec::Role;
 use crate::step::Step;
-use crate::supervision::{LocalInstance, announce_started, announce_superseded, emit_role, note_moving};
-use crate::trials::FailedIn;
+use crate::wire::protocol::{Act, RowState};
 
 const NODE_IS_FULL: &str = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
 

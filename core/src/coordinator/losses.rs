@@ -1,4 +1,4 @@
-//! Reports the losses of a node that leaves this hub. The node keeps their account: see [`crate::leave`].
+//! Reports the losses of a node that leaves this hub. The node keeps their account: see [`crate::node::leave`].
 
 use alloc::vec::Vec;
 use core::mem;
@@ -6,12 +6,12 @@ use core::mem;
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Effects, StopReason};
 use crate::id::ChildId;
-use crate::leave::{LeaveAccount, Loss, Lost};
+use crate::node::leave::{LeaveAccount, Loss, Lost};
 use crate::placement::Prospect;
-use crate::protocol::{HubMessage, Phase, RowState};
 use crate::registry::Key;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::protocol::{HubMessage, Phase, RowState};
 
 impl Hub {
     /// Keeps all losses from now on, for [`Hub::take_losses`].

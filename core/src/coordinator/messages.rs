@@ -3,13 +3,13 @@
 use crate::coordinator::Hub;
 use crate::driver::{CallKey, Effect};
 use crate::id::{Member, NodeId};
+use crate::membership::peers::peer::Peer;
+use crate::membership::view::is_progress;
 use crate::migration::Header;
-use crate::peers::peer::Peer;
-use crate::protocol::HubMessage;
 use crate::step::{Delivery, Step};
 use crate::sync::compare::{Listing, answer_pull};
 use crate::time::Time;
-use crate::view::is_progress;
+use crate::wire::protocol::HubMessage;
 
 impl Hub {
     /// Checks the sender of a message, and routes the message.

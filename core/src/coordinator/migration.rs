@@ -8,14 +8,14 @@ use smol_str::SmolStr;
 use crate::coordinator::Hub;
 use crate::driver::{Effect, Queued, StopReason};
 use crate::id::ChildId;
+use crate::migration::trials::{FailedIn, Origin};
 use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, TakerWait};
-use crate::protocol::{Act, HubMessage, RowState};
 use crate::registry::Key;
+use crate::site::supervision::announce_started;
 use crate::steering::SteerError;
 use crate::step::Step;
-use crate::supervision::announce_started;
 use crate::time::Time;
-use crate::trials::{FailedIn, Origin};
+use crate::wire::protocol::{Act, HubMessage, RowState};
 
 impl Hub {
     /// Makes the change to a local instance that its handover needs.

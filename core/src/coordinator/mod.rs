@@ -63,31 +63,31 @@ pub(crate) use step::StepScope;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::calls::Calls;
+use crate::children::calls::Calls;
+use crate::children::monitors::{EndReasons, Monitors, Watches};
+use crate::children::requests::finishing::FinishingInstances;
+use crate::children::requests::{GetOrStarts, MetadataChanges, Requests};
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::coordinator::defects::Defects;
-use crate::disk::{Disk, SavedState};
 use crate::hashing::Subject;
 use crate::id::{ChildId, Kind, Member, NodeId};
-use crate::leave::Lost;
 use crate::membership::Membership;
+use crate::membership::disk::{Disk, SavedState};
 use crate::migration::Migrations;
-use crate::monitors::{EndReasons, Monitors, Watches};
+use crate::migration::trials::Trials;
+use crate::node::leave::Lost;
 use crate::placement::Placement;
-use crate::protocol::{Attributes, Phase};
 use crate::registry::{Key, Registry};
 use crate::request::Target;
-use crate::requests::finishing::FinishingInstances;
-use crate::requests::{GetOrStarts, MetadataChanges, Requests};
-use crate::sabotage::InjectedDefect;
 use crate::site::Site;
-use crate::supervision::{FailureStreaks, Supervisor};
+use crate::site::supervision::{FailureStreaks, Supervisor};
+use crate::step::outbox::Outbox;
+use crate::step::work::Work;
 use crate::sync::Synchronizer;
-use crate::sync::outbox::Outbox;
 use crate::sync::stream::Outbound;
 use crate::time::Time;
-use crate::trials::Trials;
-use crate::work::Work;
+use crate::util::sabotage::InjectedDefect;
+use crate::wire::protocol::{Attributes, Phase};
 
 /// One named group of nodes and its children, as seen by one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -364,7 +364,7 @@ impl Hub {
     /// message would wait for.
     #[must_use]
     pub fn local_receiver(&self, to: &Target) -> Option<u64> {
-        crate::calls::local_receiver(&self.site.registry, to)
+        crate::children::calls::local_receiver(&self.site.registry, to)
     }
 
     /// The number of open requests and calls from this node's callers.

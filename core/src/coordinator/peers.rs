@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 use crate::coordinator::Hub;
 use crate::id::{Member, NodeId};
 use crate::membership::Membership;
-use crate::protocol::Hello;
 use crate::step::{Delivery, Step};
 use crate::sync::stream::Outbound;
 use crate::time::Time;
+use crate::wire::protocol::Hello;
 
 /// The value of `Hello::told` if the sender has no stream to the receiver.
 const NO_STREAM: (u32, u64) = (0, 0);

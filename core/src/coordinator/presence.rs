@@ -2,9 +2,9 @@
 
 use crate::coordinator::Hub;
 use crate::membership::Membership;
-use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::protocol::{Attributes, HubMessage, Phase};
 
 /// A time at which every deadline has passed.
 const END_OF_TIME: Time = Time(u64::MAX);

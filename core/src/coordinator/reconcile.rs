@@ -8,11 +8,11 @@ use crate::coordinator::Hub;
 use crate::driver::StopReason;
 use crate::migration::MoveBudget;
 use crate::placement::{Decision, disobeys};
-use crate::protocol::{Act, RowState};
 use crate::registry::{Dot, HostIx, Key, Record, Row};
 use crate::spec::Role;
 use crate::step::Step;
-use crate::work::{Job, Pass};
+use crate::step::work::{Job, Pass};
+use crate::wire::protocol::{Act, RowState};
 
 /// A step that reconciles this many children in a row counts as an endless loop.
 const MAX_RECONCILIATIONS: u64 = 10_000_000;

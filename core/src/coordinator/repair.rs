@@ -8,14 +8,14 @@ use smallvec::SmallVec;
 use crate::coordinator::Hub;
 use crate::id::{Member, NodeId};
 use crate::membership::Membership;
-use crate::peers::incarnations::FORGOTTEN_WINDOW;
-use crate::protocol::{Phase, WireContext};
+use crate::membership::peers::incarnations::FORGOTTEN_WINDOW;
 use crate::registry::{BUCKETS, Context, Dot};
 use crate::saved::{RestoreError, SavedPart, Saving};
 use crate::step::Step;
+use crate::step::outbox::resolve;
 use crate::sync::compare::{AppliedListing, Listing, differing_ranges, list_range, repeat_removals};
-use crate::sync::outbox::resolve;
 use crate::sync::{save_part, whole_context};
+use crate::wire::protocol::{Phase, WireContext};
 
 /// 2^64 divided by the golden ratio. It spreads a small lineage over all bits of a digest.
 const LINEAGE_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -5,19 +5,19 @@ use alloc::sync::Arc;
 use alloc::vec;
 use core::time::Duration;
 
+use crate::children::requests::finishing::FinishingInstances;
+use crate::children::requests::{Caller, RequestNumber, SliceKind};
 use crate::config::limits;
 use crate::coordinator::Hub;
 use crate::driver::{CallKey, ExitReason};
 use crate::id::{ChildId, Member};
-use crate::protocol::{Assignment, Decision, Phase, RowState, WireGone};
 use crate::registry::{Dot, Key, Lookup};
 use crate::request::StartOptions;
-use crate::requests::finishing::FinishingInstances;
-use crate::requests::{Caller, RequestNumber, SliceKind};
+use crate::site::supervision::is_final_exit;
 use crate::spec::ChildSpec;
 use crate::step::Step;
-use crate::supervision::is_final_exit;
 use crate::time::Time;
+use crate::wire::protocol::{Assignment, Decision, Phase, RowState, WireGone};
 
 impl Hub {
     /// Processes a bounded number of the open requests' children. Pauses while a member cannot keep up.

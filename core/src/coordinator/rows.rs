@@ -5,12 +5,12 @@ use smallvec::SmallVec;
 use crate::coordinator::Hub;
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
-use crate::protocol::{Phase, RowState, WireRow};
 use crate::registry::{Dot, HostIx, Key, ME, Row};
 use crate::spec::Role;
 use crate::step::Step;
+use crate::step::work::Job;
 use crate::sync::stream::Inbound;
-use crate::work::Job;
+use crate::wire::protocol::{Phase, RowState, WireRow};
 
 /// How a member's new row for a child differs from its previous row.
 #[derive(Clone, Copy)]

@@ -7,8 +7,8 @@ use crate::config::limits;
 use crate::coordinator::Hub;
 use crate::driver::StopReason;
 use crate::id::Member;
-use crate::protocol::HubMessage;
 use crate::step::Step;
+use crate::wire::protocol::HubMessage;
 
 /// How many needless broadcasts `Chatter` sends on each tick.
 const CHATTER_BROADCASTS: usize = 32;

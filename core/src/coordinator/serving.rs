@@ -7,12 +7,12 @@ use smol_str::{SmolStr, format_smolstr};
 
 use crate::coordinator::Hub;
 use crate::driver::{Effect, StopReason};
+use crate::migration::trials::FailedIn;
 use crate::migration::{Beginning, RETRY_BACKOFF, emit_serve};
 use crate::placement::Prospect;
-use crate::protocol::{Phase, RowState};
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
-use crate::trials::FailedIn;
+use crate::wire::protocol::{Phase, RowState};
 
 impl Hub {
     /// Takes the next step with a standby that may serve.

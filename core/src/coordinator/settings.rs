@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use crate::config::HubConfig;
 use crate::coordinator::Hub;
 use crate::id::NodeId;
-use crate::peers::peer::Peer;
-use crate::protocol::{Hello, WireMemory};
-use crate::settings::{Difference, SettingsSwitch};
+use crate::membership::peers::peer::Peer;
+use crate::membership::settings::{Difference, SettingsSwitch};
 use crate::step::{Delivery, Step};
+use crate::wire::protocol::{Hello, WireMemory};
 
 impl Hub {
     /// Records the settings in a peer's hello, and adopts them if they outrank this node's.

@@ -3,25 +3,25 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use crate::calls::Calls;
+use crate::children::calls::Calls;
 use crate::config::HubConfig;
 use crate::coordinator::Hub;
 use crate::id::ChildId;
 use crate::id::NodeId;
+use crate::membership::peers::departure::NeededForQuorum;
+use crate::membership::peers::forget::Crowded;
+use crate::membership::peers::peer::Peer;
+use crate::membership::peers::readiness::NotReady;
+use crate::membership::peers::takeover::{LastCopies, Mismatch, NotTaking};
+use crate::membership::peers::{Peers, Presence};
 use crate::migration::WaitingState;
-use crate::peers::departure::NeededForQuorum;
-use crate::peers::forget::Crowded;
-use crate::peers::peer::Peer;
-use crate::peers::readiness::NotReady;
-use crate::peers::takeover::{LastCopies, Mismatch, NotTaking};
-use crate::peers::{Peers, Presence};
-use crate::protocol::{Phase, RowState, Standing};
+use crate::migration::trials::RefusedState;
 use crate::quorum::margin::{Lock, Margin};
 use crate::registry::Key;
+use crate::site::supervision::Supervisor;
 use crate::steering::SharedSettings;
-use crate::supervision::Supervisor;
 use crate::time::Time;
-use crate::trials::RefusedState;
+use crate::wire::protocol::{Phase, RowState, Standing};
 
 impl Hub {
     pub(crate) fn presence(&self) -> &Presence {

@@ -5,10 +5,10 @@ use core::time::Duration;
 use crate::coordinator::Hub;
 use crate::hashing::MAX_WEIGHT;
 use crate::id::{ChildId, NodeId, RequestId};
-use crate::protocol::Phase;
 use crate::spec::Labels;
 use crate::steering::{Steer, SteerError, Steered};
 use crate::step::Step;
+use crate::wire::protocol::Phase;
 
 impl Hub {
     pub(super) fn steer(&mut self, step: &mut Step<'_>, id: RequestId, act: Steer) {

@@ -5,10 +5,10 @@
 use crate::coordinator::{Hub, HubInput};
 use crate::driver::Effects;
 use crate::membership::Membership;
-use crate::protocol::Phase;
+use crate::site::supervision::announce_moves;
 use crate::step::Step;
-use crate::supervision::announce_moves;
 use crate::time::Time;
+use crate::wire::protocol::Phase;
 
 /// How much of a hub a step may have changed.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,12 +2,12 @@
 
 use crate::coordinator::Hub;
 use crate::id::NodeId;
-use crate::peers::Peers;
+use crate::membership::peers::Peers;
 use crate::site::Site;
 use crate::step::Step;
-use crate::sync::outbox::{Outbox, Repeat};
+use crate::step::outbox::{Outbox, Repeat};
+use crate::step::work::Job;
 use crate::sync::{StreamedState, Synchronizer};
-use crate::work::Job;
 
 impl Hub {
     /// Begins a new stream of changes to a member. It opens with the unacknowledged changes of open requests, and a

@@ -10,11 +10,11 @@ use super::*;
 use crate::driver::{Effect, Effects, Packet, Request};
 use crate::id::{Boot, HubId, RequestId};
 use crate::membership::Update;
-use crate::protocol::{Batch, HubMessage, Known, Mark, Message, RowState, Snapshot, Standing};
+use crate::membership::view::ChildSummary;
 use crate::registry::{Dot, ME, Row};
 use crate::spec::ChildSpec;
 use crate::step::Step;
-use crate::view::ChildSummary;
+use crate::wire::protocol::{Batch, HubMessage, Known, Mark, Message, RowState, Snapshot, Standing};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const MAJORITY: (&str, &str) = ("partition", "majority:3");

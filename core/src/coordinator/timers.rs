@@ -2,10 +2,10 @@
 
 use crate::coordinator::Hub;
 use crate::membership::Membership;
-use crate::peers::peer::Peer;
-use crate::protocol::Phase;
+use crate::membership::peers::peer::Peer;
 use crate::step::Step;
 use crate::time::{Time, earlier};
+use crate::wire::protocol::Phase;
 
 /// A reason why the hub needs a tick.
 #[derive(Clone, Copy, Debug)]

@@ -5,9 +5,9 @@ use smol_str::{SmolStr, format_smolstr};
 use crate::coordinator::Hub;
 use crate::id::ChildId;
 use crate::migration::STATE_WAITS;
+use crate::migration::trials::{Facts, FailedIn};
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
-use crate::trials::{Facts, FailedIn};
 
 impl Hub {
     /// Handles the failure of an instance that may be a successor. Call this before the instance's row changes: the

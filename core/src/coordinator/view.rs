@@ -2,10 +2,10 @@
 
 use crate::coordinator::Hub;
 use crate::membership::Membership;
-use crate::protocol::Phase;
 use crate::step::Step;
+use crate::step::work::Job;
 use crate::time::Time;
-use crate::work::Job;
+use crate::wire::protocol::Phase;
 
 impl Hub {
     /// When this node ends its own hold of a mark, or those of the members.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use crate::config::LoadBalancer;
 use crate::driver::LoadSample;
 use crate::id::NodeId;
-use crate::small_map::SmallMap;
+use crate::util::small_map::SmallMap;
 
 /// A score in millionths: 0 is idle, 1,000,000 is full.
 pub type Score = u32;

@@ -12,7 +12,7 @@ use smol_str::format_smolstr;
 
 use super::{Ring, stable_hash};
 use crate::id::NodeId;
-use crate::small_map::SmallMap;
+use crate::util::small_map::SmallMap;
 
 /// The number of a kind's shards. They are the children `KIND.shard.0` to `KIND.shard.255`.
 const SHARDS: u32 = 256;

@@ -2,8 +2,8 @@
 
 use alloc::sync::Arc;
 
-use crate::protocol::Assignment;
 use crate::spec::{ChildSpec, Labels};
+use crate::wire::protocol::Assignment;
 
 /// The properties of a child that determine its owners.
 #[derive(Clone, Copy, Debug)]

@@ -4,10 +4,10 @@ use crate::config::HubConfig;
 use crate::migration::sources::Tally;
 use crate::migration::wait_queue::WaitQueue;
 use crate::migration::{MAX_KEPT_BYTES, MAX_TOTAL_STATE_BYTES, MAX_UNSIZED_SNAPSHOTS, Migrations, MoveBudget, Taker};
-use crate::protocol::Act;
 use crate::registry::Key;
 use crate::site::Site;
 use crate::time::Time;
+use crate::wire::protocol::Act;
 
 impl Migrations {
     /// Queues a child until this budget has room for its move.

@@ -13,14 +13,14 @@ use super::history::{BaselineView, Evidence, Freshness, History, QuorumRule};
 use super::{HandoverAction, InstanceRef, Migrations, RESEND_INTERVAL};
 use crate::config::Migration;
 use crate::id::{Member, NodeId};
-use crate::protocol::{HubMessage, WireHistory};
 use crate::quorum::{Quorum, Verdict};
 use crate::registry::Key;
 use crate::site::Site;
-use crate::small_map::SmallMap;
 use crate::step::Step;
+use crate::step::work::Work;
 use crate::time::Time;
-use crate::work::Work;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::{HubMessage, WireHistory};
 
 /// How long this node waits, in addition to `stop_timeout`, for the members to report which children they started in
 /// its absence. The limit is needed because a member that no link or relay reaches never reports.

@@ -13,8 +13,8 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::InstanceRef;
 use crate::config::limits;
 use crate::id::{Member, NodeId};
-use crate::protocol::WireHistory;
-use crate::small_map::SmallMap;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::WireHistory;
 
 /// How many views the history remembers. Successive views with the same members count as one.
 const MAX_VIEWS: usize = 64;

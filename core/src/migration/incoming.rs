@@ -9,16 +9,16 @@ use smol_str::SmolStr;
 use crate::config::{Partition, limits};
 use crate::driver::{Belongings, Effect, StopReason};
 use crate::id::{ChildId, Member};
+use crate::membership::view::View;
 use crate::migration::outgoing::has_stale_token;
 use crate::migration::{
     Beginning, HandoverAction, InstanceRef, MAX_RECEIVED_STATES, Migrations, Offer, ReceivedState, StateIdentity,
     Taker, Transfer, TransferStage,
 };
-use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
-use crate::view::View;
+use crate::wire::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 
 /// The fields by which handover messages identify the transfer that they belong to.
 #[derive(Clone, Copy, Debug)]

@@ -5,13 +5,13 @@ use smol_str::SmolStr;
 use crate::config::HubConfig;
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
-use crate::leave::Loss;
 use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
-use crate::protocol::{RowState, StateUse};
+use crate::node::leave::Loss;
 use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
 use crate::time::Time;
+use crate::wire::protocol::{RowState, StateUse};
 
 impl Migrations {
     pub(crate) fn lost_states(&self) -> u64 {

@@ -3,13 +3,13 @@
 //! failed on a child.
 
 use crate::driver::StopReason;
+use crate::membership::view::ViewMember;
 use crate::migration::Migrations;
 use crate::placement::Prospect;
-use crate::protocol::{Act, Phase, RowState};
 use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::time::Time;
-use crate::view::ViewMember;
+use crate::wire::protocol::{Act, Phase, RowState};
 
 /// The wait of a leaving node's copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -9,11 +9,11 @@ use smol_str::SmolStr;
 use crate::config::HubConfig;
 use crate::driver::{Effect, StopReason};
 use crate::migration::{HandoverAction, MAX_KEPT_BYTES, Migrations, Source, Stage};
-use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::protocol::RowState;
 
 /// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
 /// because the other members assume that it ends within that time after this node lost its quorum.

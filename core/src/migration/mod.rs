@@ -17,6 +17,7 @@ mod sources;
 mod taker;
 #[cfg(test)]
 mod tests;
+pub(crate) mod trials;
 mod wait_queue;
 mod waiting;
 
@@ -30,8 +31,8 @@ use smol_str::SmolStr;
 use crate::driver::StopReason;
 use crate::hashing::stable_hash;
 use crate::id::{Member, Token};
-use crate::protocol::HubMessage;
 use crate::registry::Key;
+use crate::wire::protocol::HubMessage;
 
 use crate::time::{Time, earlier};
 use freshness::FreshnessProof;

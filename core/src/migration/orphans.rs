@@ -7,10 +7,10 @@ use core::time::Duration;
 
 use crate::id::{Member, NodeId};
 use crate::migration::{Migrations, Source};
-use crate::protocol::RowState;
 use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::time::Time;
+use crate::wire::protocol::RowState;
 
 impl Migrations {
     /// Decides on the snapshot of a standby that fails or is stopped. The decision is final: a sender resumes once it

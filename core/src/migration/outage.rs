@@ -9,9 +9,9 @@ use super::history::BaselineView;
 use crate::id::{Member, NodeId};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
-use crate::small_map::SmallMap;
+use crate::step::work::Work;
 use crate::time::Time;
-use crate::work::Work;
+use crate::util::small_map::SmallMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Outage {

@@ -10,6 +10,7 @@ use crate::config::{HubConfig, limits};
 use crate::driver::{Belongings, Effect, StopReason};
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
+use crate::membership::view::View;
 use crate::migration::locked::stop_after_snapshot;
 use crate::migration::send::{Transmission, merges_by_id, send_step};
 use crate::migration::source::PendingSnapshot;
@@ -17,13 +18,12 @@ use crate::migration::{
     HandoverAction, InstanceRef, Migrations, MoveBudget, RETRY_BACKOFF, Sending, Source, Stage, StateIdentity,
     emit_serve,
 };
-use crate::protocol::{Act, HandoverStep, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
 use crate::site::Site;
+use crate::step::work::Work;
 use crate::step::{Step, truncate_error};
 use crate::time::Time;
-use crate::view::View;
-use crate::work::Work;
+use crate::wire::protocol::{Act, HandoverStep, RowState, StateUse};
 
 /// The progress of the instance that is to receive a state, judged by its node's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,12 +4,12 @@ use smol_str::SmolStr;
 
 use crate::config::{HubConfig, Partition};
 use crate::hook::HookEvent;
-use crate::leave::Loss;
 use crate::migration::{HandoverAction, Header, InstanceRef, Migrations, RESEND_INTERVAL, Sending, Stage};
-use crate::protocol::{HandoverStep, HubMessage, StateUse};
+use crate::node::leave::Loss;
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
+use crate::wire::protocol::{HandoverStep, HubMessage, StateUse};
 
 /// The messages of a transfer that [`Migrations::send_chunks`] sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

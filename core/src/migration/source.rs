@@ -11,9 +11,9 @@ use crate::config::limits;
 use crate::driver::Belongings;
 use crate::hashing::stable_hash;
 use crate::id::{Member, Token};
-use crate::protocol::{HandoverStep, StateUse};
 use crate::registry::Key;
 use crate::time::Time;
+use crate::wire::protocol::{HandoverStep, StateUse};
 
 /// How far the sending side of a handover has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

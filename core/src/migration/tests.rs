@@ -11,7 +11,7 @@ use super::*;
 use crate::config::limits::CHUNK;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, ChildId, NodeId};
-use crate::protocol::{HandoverStep, StateUse};
+use crate::wire::protocol::{HandoverStep, StateUse};
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

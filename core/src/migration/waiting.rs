@@ -10,13 +10,13 @@ use smol_str::SmolStr;
 use crate::driver::Effect;
 use crate::id::{ChildId, NodeId};
 use crate::migration::send::send_step;
+use crate::migration::trials::{SLOW_CALLBACK, accepts_loss};
 use crate::migration::{HandoverAction, Migrations, Source, Stage};
-use crate::protocol::{HandoverStep, RowState};
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
 use crate::time::Time;
-use crate::trials::{SLOW_CALLBACK, accepts_loss};
+use crate::wire::protocol::{HandoverStep, RowState};
 
 /// How long a state waits for an instance, unless `state_ttl` is longer.
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(600);

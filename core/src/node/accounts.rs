@@ -4,7 +4,7 @@ use super::Node;
 use crate::coordinator::Hub;
 use crate::driver::{Effect, Effects};
 use crate::id::{ChildId, HubId};
-use crate::leave::{Accounting, LeaveAccount, Ledger, Loss};
+use crate::node::leave::{Accounting, LeaveAccount, Ledger, Loss};
 
 #[derive(Debug)]
 pub(super) struct HubAccount {

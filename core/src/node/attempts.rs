@@ -5,11 +5,11 @@ use core::time::Duration;
 
 use crate::coordinator::Hub;
 use crate::id::{HubId, NodeId, RequestId};
-use crate::leave::{Company, Situation, time_to_wait};
+use crate::membership::peers::departure::{NeededForQuorum, Stayed};
+use crate::membership::peers::readiness::NotReady;
+use crate::membership::peers::takeover::{LastCopies, NotTaking, TakeoverAbility};
+use crate::node::leave::{Company, Situation, time_to_wait};
 use crate::node::{MemberState, Node};
-use crate::peers::departure::{NeededForQuorum, Stayed};
-use crate::peers::readiness::NotReady;
-use crate::peers::takeover::{LastCopies, NotTaking, TakeoverAbility};
 use crate::time::Time;
 
 /// An open [`Request::TryLeave`](crate::driver::Request::TryLeave).

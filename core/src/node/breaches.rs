@@ -168,7 +168,7 @@ impl Node {
         let earlier = self.breaches.iter().position(|breach| breach.kind == kind);
         let times = earlier.map_or(0, |at| self.breaches[at].times) + 1;
         if times.is_power_of_two() {
-            crate::log::warn!(times, "the driver breaks its contract: {text}");
+            crate::util::log::warn!(times, "the driver breaks its contract: {text}");
         }
 
         match earlier {

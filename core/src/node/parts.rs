@@ -6,9 +6,9 @@ use super::Node;
 use crate::config::limits;
 use crate::driver::{Effect, Effects};
 use crate::id::Member;
-use crate::protocol::Message;
-use crate::small_map::SmallMap;
+use crate::util::small_map::SmallMap;
 use crate::wire::codec;
+use crate::wire::protocol::Message;
 
 /// For each link, the bytes received so far of a message that arrives in parts. They are dropped with the link.
 pub(super) type PartialMessages = SmallMap<Member, Vec<u8>>;

@@ -7,8 +7,8 @@ use super::Node;
 use crate::coordinator::HubInput;
 use crate::driver::{Effect, Effects, Lane, Packet};
 use crate::id::{HubId, Member, NodeId};
-use crate::protocol::{HubMessage, Message};
-use crate::swim::Route;
+use crate::membership::swim::Route;
+use crate::wire::protocol::{HubMessage, Message};
 use crate::wire::version;
 
 impl Node {

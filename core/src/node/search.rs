@@ -3,10 +3,10 @@
 use super::{MemberState, Node};
 use crate::coordinator::Hub;
 use crate::driver::{Input, Request, SearchEvent};
-use crate::founding::{self, Contacts, NameConflict};
 use crate::id::Addr;
-use crate::peers::readiness::NotReady;
-use crate::protocol::Phase;
+use crate::membership::founding::{self, Contacts, NameConflict};
+use crate::membership::peers::readiness::NotReady;
+use crate::wire::protocol::Phase;
 
 impl Node {
     /// Precedes every step, because the step in which a hub loses its last peer may also found the cluster.

@@ -8,10 +8,10 @@ use crate::driver::{Effect, LoadSample};
 use crate::hook::HookEvent;
 use crate::id::NodeId;
 use crate::placement::Placement;
-use crate::protocol::HubMessage;
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
+use crate::wire::protocol::HubMessage;
 
 impl Site {
     pub(crate) fn balancer_options(&self) -> Option<LoadBalancer> {

@@ -9,11 +9,11 @@ use core::cmp::Reverse;
 use smallvec::SmallVec;
 
 use crate::driver::StopReason;
-use crate::few::collect_few;
 use crate::id::{Boot, NodeId};
-use crate::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping};
-use crate::protocol::{Act, Stamp};
 use crate::spec::Role;
+use crate::util::few::collect_few;
+use crate::wire::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping};
+use crate::wire::protocol::{Act, Stamp};
 
 /// A short list, typically with one element for each copy of a child.
 pub(super) type ShortList<T> = SmallVec<[T; 3]>;

@@ -10,13 +10,13 @@ use crate::config::{Migration, Model};
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
 use crate::placement::Placement;
-use crate::protocol::{Act, RowState};
 use crate::registry::Key;
 use crate::site::Site;
+use crate::site::supervision::Supervisor;
 use crate::spec::Role;
 use crate::step::Step;
-use crate::supervision::Supervisor;
 use crate::time::Time;
+use crate::wire::protocol::{Act, RowState};
 
 /// The instances that have asked to defer their moves, by sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

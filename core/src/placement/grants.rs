@@ -13,9 +13,9 @@ use super::Placement;
 use super::decide::{Grant, ShortList};
 use crate::config::limits;
 use crate::id::NodeId;
-use crate::protocol::{Act, Stamp};
 use crate::registry::{Dot, Key};
-use crate::small_map::SmallMap;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::{Act, Stamp};
 
 /// A grant that this node has sent. The receiver may still carry it out, or may have done so without this node knowing
 /// yet.

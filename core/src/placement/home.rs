@@ -6,14 +6,14 @@ use super::decide::{Claim, Grant, Policy, ShortList, decide};
 use super::sabotage::decide_wrongly;
 use super::targets::{TargetInputs, targets};
 use crate::config::{Migration, Model, Partition};
-use crate::few::collect_few;
 use crate::hashing::Subject;
 use crate::id::NodeId;
-use crate::protocol::{Act, RowState, Stamp, WireGrant};
+use crate::membership::view::Owners;
 use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
-use crate::sync::outbox::Outbox;
-use crate::view::Owners;
+use crate::step::outbox::Outbox;
+use crate::util::few::collect_few;
+use crate::wire::protocol::{Act, RowState, Stamp, WireGrant};
 
 /// The placement decision for one child, made by its home.
 #[derive(Debug, Default)]

@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 
 use crate::id::{NodeId, RequestId};
-use crate::protocol::Assignment;
 use crate::registry::{Dot, Key};
 use crate::time::Time;
+use crate::wire::protocol::Assignment;
 
 /// The progress of an operator's move.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

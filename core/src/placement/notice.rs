@@ -9,13 +9,13 @@ use crate::driver::{Effect, StopReason};
 use crate::hook::TopologyChange;
 use crate::id::{ChildId, NodeId};
 use crate::placement::Placement;
-use crate::protocol::Act;
 use crate::registry::Key;
 use crate::site::Site;
-use crate::small_map::SmallMap;
+use crate::site::supervision::Supervisor;
 use crate::step::Step;
-use crate::supervision::Supervisor;
 use crate::time::Time;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::Act;
 
 type Instances = Vec<(ChildId, u64)>;
 

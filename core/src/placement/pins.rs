@@ -11,9 +11,9 @@ use super::targets::targets;
 use crate::config::{Distribution, HubConfig};
 use crate::hashing::Subject;
 use crate::id::NodeId;
-use crate::protocol::RowState;
 use crate::registry::{Key, RangeStart, Record};
 use crate::site::Site;
+use crate::wire::protocol::RowState;
 
 impl Site {
     /// Whether a child was declared before the hub switched to the guided distribution, and has no mapping yet.

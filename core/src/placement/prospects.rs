@@ -8,10 +8,10 @@ use super::Placement;
 use super::targets::targets;
 use crate::config::Distribution;
 use crate::id::NodeId;
-use crate::protocol::RowState;
+use crate::membership::view::ViewMember;
 use crate::registry::{Key, Row};
 use crate::site::Site;
-use crate::view::ViewMember;
+use crate::wire::protocol::RowState;
 
 /// The reason why a leaving node's child may still get a taker, when its home has found none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

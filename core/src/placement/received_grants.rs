@@ -5,13 +5,13 @@ use super::Placement;
 use super::grants::ReceivedGrant;
 use crate::config::Migration;
 use crate::id::NodeId;
-use crate::protocol::{Act, WireGrant};
+use crate::membership::view::View;
 use crate::registry::{Dot, Key, Record, Row};
 use crate::site::Site;
 use crate::step::Step;
-use crate::sync::outbox::Outbox;
-use crate::view::View;
-use crate::work::Work;
+use crate::step::outbox::Outbox;
+use crate::step::work::Work;
+use crate::wire::protocol::{Act, WireGrant};
 
 impl Site {
     /// Whether a local restart could race with a second serving copy, started by the child's home. That matters with

@@ -11,12 +11,12 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::Placement;
 use crate::id::{ChildId, Kind, Member, NodeId};
-use crate::protocol::{KnownKinds, Phase, Refusal, Refusals};
+use crate::membership::view::ViewMember;
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
-use crate::sync::outbox::Outbox;
-use crate::view::ViewMember;
-use crate::work::{Job, Work};
+use crate::step::outbox::Outbox;
+use crate::step::work::{Job, Work};
+use crate::wire::protocol::{KnownKinds, Phase, Refusal, Refusals};
 
 /// A node with more kinds announces none, so that the fact fits a frame.
 const MAX_KNOWN_KINDS: usize = 1_024;

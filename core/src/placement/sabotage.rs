@@ -3,10 +3,10 @@
 use super::decide::{Claim, Grant, Policy, ShortList, decide};
 use super::targets::{TargetInputs, targets};
 use crate::config::HubConfig;
-use crate::protocol::Act;
+use crate::membership::view::Owners;
 use crate::registry::Dot;
 use crate::spec::Role;
-use crate::view::Owners;
+use crate::wire::protocol::Act;
 
 /// The grants that result when a deliberate defect distorts the decision. `None` if no such defect is configured.
 pub(super) fn decide_wrongly<'a>(

@@ -5,16 +5,16 @@ use alloc::vec::Vec;
 use crate::config::{Distribution, limits};
 use crate::hashing::Subject;
 use crate::id::{ChildId, NodeId, RequestId};
+use crate::membership::view::ViewMember;
 use crate::placement::Placement;
 use crate::placement::moves::{PendingMove, Stage};
-use crate::protocol::{Assignment, RowState};
 use crate::registry::{Dot, Key, Record, Row, Start};
 use crate::site::Site;
 use crate::steering::{SteerError, Steered};
 use crate::step::Step;
-use crate::sync::outbox::Outbox;
+use crate::step::outbox::Outbox;
 use crate::time::Time;
-use crate::view::ViewMember;
+use crate::wire::protocol::{Assignment, RowState};
 
 impl PendingMove {
     /// The nodes to pin the child to; `None` before the probe is answered, and after the pin is written.

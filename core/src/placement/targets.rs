@@ -11,10 +11,10 @@
 use core::cmp::Reverse;
 
 use super::decide::{Claim, ShortList};
-use crate::few::collect_few;
 use crate::id::NodeId;
-use crate::protocol::{Phase, RowState};
-use crate::view::{Members, Owners, ViewMember};
+use crate::membership::view::{Members, Owners, ViewMember};
+use crate::util::few::collect_few;
+use crate::wire::protocol::{Phase, RowState};
 
 /// The inputs that determine which nodes should run a child (its targets), apart from its claims.
 #[derive(Clone, Debug)]

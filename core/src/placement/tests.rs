@@ -8,12 +8,12 @@ use super::Placement;
 use super::decide::Grant;
 use crate::driver::{Effects, StopReason};
 use crate::id::{ChildId, NodeId};
-use crate::protocol::{Act, RowState, Stamp, WireDot, WireGrant};
 use crate::registry::{Dot, Key};
 use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
-use crate::sync::outbox::Outbox;
+use crate::step::outbox::Outbox;
+use crate::wire::protocol::{Act, RowState, Stamp, WireDot, WireGrant};
 
 const MAJORITY: (&str, &str) = ("partition", "majority:3");
 const HOT: (&str, &str) = ("migration", "hot:handover=false");

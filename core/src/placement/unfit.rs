@@ -27,15 +27,15 @@ use super::decide::Claim;
 use crate::config::{Distribution, limits};
 use crate::hashing::Subject;
 use crate::id::{ChildId, Kind, Member, NodeId};
-use crate::protocol::{Assignment, Phase, RowState};
+use crate::membership::view::Owners;
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;
 use crate::spec::{ChildSpec, Labels};
 use crate::steering::SteerError;
+use crate::step::outbox::Outbox;
 use crate::step::{Step, truncate_error};
 use crate::sync::StreamedState;
-use crate::sync::outbox::Outbox;
-use crate::view::Owners;
+use crate::wire::protocol::{Assignment, Phase, RowState};
 
 /// Why a member cannot run a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

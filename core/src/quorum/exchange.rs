@@ -6,12 +6,12 @@ use alloc::vec::Vec;
 use super::{Quorum, Verdict};
 use crate::config::{Partition, limits};
 use crate::id::{HubId, Member, NodeId};
-use crate::peers::Topology;
-use crate::peers::incarnations::Incarnations;
-use crate::protocol::{HubMessage, Known, Phase, Standing, WireLoss, WireMemory};
+use crate::membership::peers::Topology;
+use crate::membership::peers::incarnations::Incarnations;
 use crate::request::ResetError;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::protocol::{HubMessage, Known, Phase, Standing, WireLoss, WireMemory};
 
 /// The epoch of a member's lease message, compared with this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

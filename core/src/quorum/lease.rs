@@ -11,10 +11,10 @@ use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
-use crate::protocol::{Known, Standing};
-use crate::small_map::SmallMap;
 use crate::sync::stream::RETRANSMIT_TIMEOUT;
 use crate::time::Time;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::{Known, Standing};
 
 /// The durations that govern leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -10,10 +10,10 @@ use alloc::vec::Vec;
 use super::Quorum;
 use super::switch::initial_size;
 use crate::id::{Boot, Member, NodeId};
-use crate::peers::Topology;
-use crate::peers::incarnations::Incarnations;
-use crate::protocol::HubMessage;
+use crate::membership::peers::Topology;
+use crate::membership::peers::incarnations::Incarnations;
 use crate::step::Step;
+use crate::wire::protocol::HubMessage;
 
 /// The incarnation in which each node has left. It has no more entries than the quorum has names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

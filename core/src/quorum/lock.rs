@@ -3,10 +3,10 @@
 use super::{Progress, Quorum};
 use crate::config::Partition;
 use crate::id::Member;
-use crate::protocol::{Mark, Standing};
-use crate::small_map::SmallMap;
+use crate::membership::view::View;
 use crate::time::Time;
-use crate::view::View;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::{Mark, Standing};
 
 /// A change in whether this node may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

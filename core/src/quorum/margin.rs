@@ -9,9 +9,9 @@ use core::time::Duration;
 use super::{Count, Quorum, Verdict, verdict};
 use crate::config::Partition;
 use crate::id::NodeId;
-use crate::peers::Topology;
-use crate::protocol::{Phase, Standing};
+use crate::membership::peers::Topology;
 use crate::time::Time;
+use crate::wire::protocol::{Phase, Standing};
 
 /// The nodes on which a hub's quorum depends, as one node sees them. Each list is sorted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -7,9 +7,9 @@ use core::time::Duration;
 
 use super::shrink::ShrinkPlan;
 use crate::id::{Boot, Member, NodeId};
-use crate::protocol::Known;
-use crate::small_map::SmallMap;
 use crate::time::Time;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::Known;
 
 /// One node's record of the cluster's history. Merging two memories takes the maximum of each value. Values shrink only
 /// in a new *epoch*, which begins with an operator's reset, a change of the partition strategy, or a step that makes

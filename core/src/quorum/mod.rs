@@ -35,9 +35,9 @@ pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
-use crate::protocol::{Known, Mark, Standing};
-use crate::sabotage::InjectedDefect;
 use crate::time::{Time, earlier};
+use crate::util::sabotage::InjectedDefect;
+use crate::wire::protocol::{Known, Mark, Standing};
 
 /// The state of a hub's quorum at one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

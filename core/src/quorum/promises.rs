@@ -15,10 +15,10 @@ use smol_str::{SmolStr, ToSmolStr};
 
 use super::Quorum;
 use crate::id::{Boot, Member, NodeId};
-use crate::protocol::{Known, Standing};
-use crate::small_map::SmallMap;
 use crate::time::Time;
+use crate::util::small_map::SmallMap;
 use crate::wire::bounded;
+use crate::wire::protocol::{Known, Standing};
 
 /// The maximum number of unconfirmed writes that are tracked. An untracked write counts only once the driver confirms a
 /// later one.

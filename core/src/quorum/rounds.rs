@@ -4,11 +4,11 @@ use alloc::vec::Vec;
 
 use super::{LeaseAnswer, Progress, Quorum, Recovery, RoundPurpose, Verdict, ViewConfirmation, tokens};
 use crate::id::{Member, NodeId};
-use crate::peers::Topology;
-use crate::peers::peer::Peer;
-use crate::protocol::{HubMessage, Known, Phase, Standing};
+use crate::membership::peers::Topology;
+use crate::membership::peers::peer::Peer;
 use crate::step::Step;
 use crate::time::Time;
+use crate::wire::protocol::{HubMessage, Known, Phase, Standing};
 
 /// The progress that a round has made, beyond extending the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

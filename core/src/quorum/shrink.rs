@@ -9,12 +9,12 @@ use alloc::collections::BTreeSet;
 
 use super::Quorum;
 use crate::id::NodeId;
-use crate::peers::Topology;
-use crate::peers::incarnations::Incarnations;
-use crate::protocol::{HubMessage, Known, Phase, Standing};
-use crate::small_map::SmallMap;
+use crate::membership::peers::Topology;
+use crate::membership::peers::incarnations::Incarnations;
 use crate::step::Step;
 use crate::time::Time;
+use crate::util::small_map::SmallMap;
+use crate::wire::protocol::{HubMessage, Known, Phase, Standing};
 
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
 /// the list, since any of them may become first.

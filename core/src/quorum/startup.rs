@@ -7,9 +7,9 @@
 
 use super::Quorum;
 use super::margin::Lock;
-use crate::peers::Peers;
-use crate::peers::peer::Peer;
-use crate::protocol::Phase;
+use crate::membership::peers::Peers;
+use crate::membership::peers::peer::Peer;
+use crate::wire::protocol::Phase;
 
 /// How many nodes wait to begin the hub, including this one.
 fn joining_count(peers: &Peers) -> u32 {

@@ -11,11 +11,11 @@ use alloc::vec::Vec;
 use super::{Count, Progress, Quorum, Verdict, grants, most_names, verdict};
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
-use crate::peers::Topology;
-use crate::peers::peer::Peer;
-use crate::protocol::{Phase, Standing, WireMemory};
+use crate::membership::peers::Topology;
+use crate::membership::peers::peer::Peer;
 use crate::steering::Hindrance;
 use crate::time::Time;
+use crate::wire::protocol::{Phase, Standing, WireMemory};
 
 impl Quorum {
     /// The reason why the hub cannot switch to `partition`, if any: the present members would lack a quorum, or would

@@ -12,7 +12,7 @@ use super::declared::mix;
 use super::metadata::ChangedMetadata;
 use super::{Context, Dot, Key, Registry, Start};
 use crate::hashing::stable_hash;
-use crate::protocol::{Assignment, VersionedMetadata};
+use crate::wire::protocol::{Assignment, VersionedMetadata};
 
 /// The values of a start that has any.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

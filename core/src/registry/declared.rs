@@ -10,8 +10,8 @@ use super::attachments::Attachments;
 use super::{BUCKETS, Context, Dot, Key, RangeStart, Record, Registry, Start};
 use crate::hashing::stable_hash;
 use crate::id::{ChildId, Member};
-use crate::protocol::{Assignment, VersionedMetadata};
 use crate::spec::ChildSpec;
+use crate::wire::protocol::{Assignment, VersionedMetadata};
 
 /// The maximum number of concurrent starts of one child, since all must fit into one message. If there are more, every
 /// node keeps those that sort first by `rank`, regardless of arrival order.

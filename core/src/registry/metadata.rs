@@ -18,8 +18,8 @@ use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
 use crate::metadata::{MetadataChange, MetadataError};
-use crate::protocol::{VersionedKey, VersionedMetadata};
 use crate::spec::{ChildSpec, MetaValue, Metadata};
+use crate::wire::protocol::{VersionedKey, VersionedMetadata};
 
 /// No correct node reaches this version.
 const VERSION_END: u64 = 1 << 48;
@@ -111,7 +111,7 @@ impl VersionedMetadata {
         }
 
         if !removed.is_empty() {
-            crate::log::warn!(
+            crate::util::log::warn!(
                 child = %child.id, keys = ?removed,
                 "concurrent changes together exceed the limit of a child's metadata, so these keys are removed: make \
                  room, and set the keys again"

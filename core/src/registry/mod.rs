@@ -30,11 +30,11 @@ use core::ops::Bound;
 
 use crate::hashing::{Subject, stable_hash};
 use crate::id::{Boot, ChildId, Member, Pid, Token};
-use crate::protocol::{Assignment, RowState};
-use crate::sabotage::InjectedDefect;
+use crate::membership::view::ChildSummary;
+use crate::site::supervision::visits::VisitCounter;
 use crate::spec::{ChildSpec, Role};
-use crate::supervision::visits::VisitCounter;
-use crate::view::ChildSummary;
+use crate::util::sabotage::InjectedDefect;
+use crate::wire::protocol::{Assignment, RowState};
 
 pub(crate) use attachments::AttachOutcome;
 pub(crate) use context::{ALL_STARTS, Context};

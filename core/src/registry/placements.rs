@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use super::{Dot, Key, Placement, RangeStart, Record, Registry};
 use crate::config::limits;
 use crate::id::{Boot, ChildId, Member, NodeId, Pid, Token};
-use crate::protocol::{RowState, Stamp};
 use crate::spec::Role;
+use crate::wire::protocol::{RowState, Stamp};
 
 /// The index of a `Host`: one member's stream of rows. A member that reconnects with a new stream gets a new index.
 pub(crate) type HostIx = u32;

@@ -6,13 +6,13 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::NodeId;
-use crate::ordered::OrderedSet;
-use crate::peers::Peers;
-use crate::protocol::{Batch, Phase, Prompt, WireAck};
+use crate::membership::peers::Peers;
 use crate::step::Step;
 use crate::sync::StreamedState;
 use crate::sync::stream::RETRANSMIT_TIMEOUT;
 use crate::time::Time;
+use crate::util::ordered::OrderedSet;
+use crate::wire::protocol::{Batch, Phase, Prompt, WireAck};
 
 /// How long an acknowledgement waits for a broadcast to carry it, before it is sent in a message of its own.
 const ACK_DELAY: Duration = Duration::from_millis(50);

@@ -3,24 +3,24 @@
 
 use alloc::sync::Arc;
 
+use crate::children::requests::{IssuedChange, RequestNumber, Requests};
 use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
-use crate::peers::Peers;
-use crate::peers::peer::Peer;
+use crate::membership::peers::Peers;
+use crate::membership::peers::peer::Peer;
+use crate::membership::view::View;
 use crate::placement::Placement;
-use crate::protocol::{Batch, Mark, Phase, Snapshot};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
-use crate::requests::{IssuedChange, RequestNumber, Requests};
+use crate::site::supervision::Supervisor;
 use crate::spec::Labels;
 use crate::step::Step;
-use crate::supervision::Supervisor;
+use crate::step::outbox::{Outbox, Repeat};
 use crate::sync::gossip::spread;
-use crate::sync::outbox::{Outbox, Repeat};
 use crate::sync::stream::Outbound;
 use crate::sync::{Channel, Synchronizer};
 use crate::time::Time;
-use crate::view::View;
+use crate::wire::protocol::{Batch, Mark, Phase, Snapshot};
 
 /// The cap on a stream epoch that a peer names: a forged, very high epoch would leave no numbers for later epochs.
 const MAX_ADOPTED_EPOCH: u32 = u32::MAX / 2;

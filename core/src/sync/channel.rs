@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::Member;
-use crate::protocol::{Batch, Hello, HubMessage, Mark, Snapshot};
 use crate::registry::{HostIx, Registry};
 use crate::step::Step;
 use crate::sync::acks::RoundTrip;
 use crate::sync::stream::{Arrival, Inbound, Outbound};
 use crate::time::{Time, earlier};
+use crate::wire::protocol::{Batch, Hello, HubMessage, Mark, Snapshot};
 
 /// How long new work waits for a peer whose send window stays half full.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);

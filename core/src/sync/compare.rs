@@ -7,15 +7,15 @@ use core::time::Duration;
 use crate::config::{HubConfig, limits};
 use crate::id::{Member, NodeId};
 use crate::membership::Membership;
-use crate::peers::Presence;
-use crate::protocol::{HubMessage, Phase, WireAttached, WireContext, WireDot, WireEntry};
+use crate::membership::peers::Presence;
 use crate::registry::{BUCKETS, Context, Key, Registry};
 use crate::step::Step;
+use crate::step::outbox::{OriginTable, Outbox, resolve};
 use crate::sync::Synchronizer;
 use crate::sync::context::{cover_starts_at, names_of, wire_context};
-use crate::sync::outbox::{OriginTable, Outbox, resolve};
 use crate::sync::recipients::choose;
 use crate::time::Time;
+use crate::wire::protocol::{HubMessage, Phase, WireAttached, WireContext, WireDot, WireEntry};
 
 /// The size in bytes at which a listing of declared children is cut off. The last entry may exceed it by
 /// [`limits::SPEC`].

@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
-use crate::peers::Presence;
-use crate::protocol::{WireContext, WireSeen};
+use crate::membership::peers::Presence;
 use crate::registry::{ALL_STARTS, Context, Dot, RangeStart, Registry};
 use crate::sync::Synchronizer;
+use crate::wire::protocol::{WireContext, WireSeen};
 
 /// The maximum size in bytes of a causal context in a message. It leaves room for a listing of children, or for all
 /// nodes' incarnations.

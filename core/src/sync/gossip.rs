@@ -12,14 +12,14 @@ use bytes::Bytes;
 
 use crate::config::Synchronization;
 use crate::id::{Member, NodeId};
-use crate::peers::Peers;
-use crate::peers::peer::Peer;
-use crate::protocol::{Batch, HubMessage, Phase};
+use crate::membership::peers::Peers;
+use crate::membership::peers::peer::Peer;
+use crate::membership::view::{View, candidate};
 use crate::step::Step;
 use crate::sync::recipients::{Reached, choose};
 use crate::sync::stream::{Arrival, Outbound};
 use crate::sync::{Channel, StreamedState, Synchronizer};
-use crate::view::{View, candidate};
+use crate::wire::protocol::{Batch, HubMessage, Phase};
 
 impl Synchronizer {
     /// Lets the log position jump, so that a receiver still on an old stream finds gossiped batches too far ahead to

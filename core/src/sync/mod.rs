@@ -6,7 +6,6 @@ mod channel;
 pub(crate) mod compare;
 mod context;
 mod gossip;
-pub(crate) mod outbox;
 pub(crate) mod pulls;
 mod recipients;
 mod restore;
@@ -21,9 +20,10 @@ use alloc::vec::Vec;
 use crate::config::HubConfig;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
-use crate::protocol::WireSeen;
 use crate::registry::{Dot, Key, Registry};
+use crate::step::outbox::Pace;
 use crate::time::Time;
+use crate::wire::protocol::WireSeen;
 pub(crate) use broadcast::{StreamOrigin, StreamedState};
 pub(crate) use channel::Channel;
 pub(crate) use context::whole_context;
@@ -42,7 +42,7 @@ pub(crate) struct Synchronizer {
     /// The position of this node's last batch in its log of changes. Under gossip, a batch has the same log position in
     /// the streams to all members.
     log_position: u64,
-    broadcast_pace: outbox::Pace,
+    broadcast_pace: Pace,
     acks: acks::OwedAcks,
     /// The members that have not yet been sent the whole listing of this node's instances.
     awaiting_listing: BTreeSet<NodeId>,

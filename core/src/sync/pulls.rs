@@ -10,11 +10,11 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::NodeId;
-use crate::ordered::{OrderedMap, OrderedSet};
+use crate::membership::view::View;
 use crate::registry::{Context, Dot, Registry};
-use crate::small_map::SmallMap;
 use crate::time::Time;
-use crate::view::View;
+use crate::util::ordered::{OrderedMap, OrderedSet};
+use crate::util::small_map::SmallMap;
 
 /// An unanswered request is repeated after at least this long. It keeps its number, so a late answer still counts.
 const REPEAT_AFTER: Duration = Duration::from_secs(2);
@@ -457,7 +457,7 @@ impl Pulls {
             .filter(|comparison| !comparison.is_parked() && comparison.overdue_at() <= now);
         for comparison in overdue {
             if comparison.closes_gap && comparison.request == LastRequest::Sent {
-                crate::log::warn!(
+                crate::util::log::warn!(
                     member = %comparison.peer,
                     "a node does not answer a comparison of the children; while that node is a member, starts and \
                      takeovers here may wait for its answer, so check its load and its link"

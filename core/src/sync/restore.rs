@@ -5,14 +5,14 @@ use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::membership::Membership;
-use crate::peers::Presence;
-use crate::protocol::WireContext;
+use crate::membership::peers::Presence;
 use crate::registry::{Context, Registry};
 use crate::saved::{RestoreError, SavedPart, Saving};
+use crate::step::outbox::OriginTable;
 use crate::sync::compare::{LISTING_BYTES, Listing};
-use crate::sync::outbox::OriginTable;
 use crate::sync::{Synchronizer, whole_context};
 use crate::time::Time;
+use crate::wire::protocol::WireContext;
 
 /// How long a joining hub waits for the next part of a restore before it assumes that the driver (the code that reads
 /// the saved parts) has given up.
@@ -116,7 +116,7 @@ impl Synchronizer {
     }
 
     #[cfg(test)]
-    pub(crate) fn restored_context(&self) -> &[crate::protocol::WireSeen] {
+    pub(crate) fn restored_context(&self) -> &[crate::wire::protocol::WireSeen] {
         &self.restored_context
     }
 }

@@ -5,16 +5,16 @@
 use alloc::sync::Arc;
 
 use super::compare::{AppliedListing, Listing, repeat_removals};
-use super::outbox::{OriginTable, Outbox};
 use super::stream::Outbound;
 use super::*;
 use crate::config::limits;
 use crate::driver::Effects;
 use crate::id::{Boot, HubId, Member};
-use crate::protocol::{Batch, Hello, Phase, Snapshot, WireContext};
 use crate::registry::{Context, ME};
 use crate::site::Site;
 use crate::step::Step;
+use crate::step::outbox::{OriginTable, Outbox};
+use crate::wire::protocol::{Batch, Hello, Phase, Snapshot, WireContext};
 
 const NOW: Time = Site::NOW;
 const WHOLE: (u64, u64) = (0, u64::MAX);

@@ -16,7 +16,7 @@ use bincode::enc::write::Writer;
 use super::frame::{PREFIX, prefix};
 use super::version::{self, VERSIONS};
 use crate::config::limits;
-use crate::protocol::Message;
+use crate::wire::protocol::Message;
 
 /// A message could not be encoded. The buffer is unchanged.
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]

@@ -7,6 +7,7 @@ pub(crate) mod bounded;
 pub(crate) mod codec;
 mod frame;
 mod handshake;
+pub(crate) mod protocol;
 pub mod record;
 pub(crate) mod tail;
 pub(crate) mod version;

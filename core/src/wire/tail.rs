@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::codec::{self, DecodeError, EncodeError};
 use super::frame::{PREFIX, prefix};
 use crate::config::limits;
-use crate::protocol::{HubMessage, Message};
+use crate::wire::protocol::{HubMessage, Message};
 
 /// The smallest payload that is not copied. A decoded payload keeps the whole buffer of its frame alive.
 const MIN_ZERO_COPY_LEN: usize = 128 << 10;

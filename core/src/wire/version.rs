@@ -11,7 +11,7 @@ use alloc::string::String;
 use core::ops::RangeInclusive;
 
 use crate::config::ConfigError;
-use crate::protocol::{HubMessage, Message};
+use crate::wire::protocol::{HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 9;

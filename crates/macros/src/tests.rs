@@ -16,7 +16,7 @@ fn items(file: &str) -> Vec<Item> {
 #[test]
 fn every_optional_item_of_the_traits_can_be_overridden() {
     for (sort, file) in
-        [(MacroKind::Child, "crates/typed/src/child.rs"), (MacroKind::Durable, "crates/durable/src/kind.rs")]
+        [(MacroKind::Child, "crates/typed/src/child/mod.rs"), (MacroKind::Durable, "crates/durable/src/kind.rs")]
     {
         let members = items(file).into_iter().flat_map(|item| match item {
             Item::Trait(it) if it.ident == "Child" || it.ident == "Durable" => it.items,

@@ -18,38 +18,38 @@ use process_hub_core::{NotReady, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-#[doc(hidden)]
-pub use crate::checkup::InstanceCheckup;
 use crate::child::ChildError;
 #[doc(hidden)]
 pub use crate::child::MovedType;
-use crate::codec::{self, CodecError};
-use crate::error::SteerError;
+use crate::child::codec::{self, CodecError};
+#[doc(hidden)]
+pub use crate::child::marks::watch_marks;
+#[doc(hidden)]
+pub use crate::child::reflect::probe::fingerprint;
+#[doc(hidden)]
+pub use crate::child::reflect::tree::{Branch, Tree};
+use crate::child::resources::MissingResource;
+#[doc(hidden)]
+pub use crate::child::resources::Resources;
+#[doc(hidden)]
+pub use crate::child::unread::{how_to_retire, is_retired_by_label, report_ignored_argument};
 use crate::instance::catch_panic;
 #[doc(hidden)]
-pub use crate::marks::watch_marks;
+pub use crate::observe::checkup::InstanceCheckup;
+pub use crate::observe::spans::{Callback, Scope, are_on as spans_are_on, current_trace, set_remote_parent};
 #[doc(hidden)]
-pub use crate::reflect::probe::fingerprint;
+pub use crate::observe::vitals::{Meter, Period, Symptom, Traffic, Vitals};
 #[doc(hidden)]
-pub use crate::reflect::tree::{Branch, Tree};
-use crate::resources::MissingResource;
-#[doc(hidden)]
-pub use crate::resources::Resources;
+pub use crate::observe::witness::{Outgoing, Question, Topic, Transmission, Witness};
 use crate::runtime::Runtime;
+use crate::shared::error::SteerError;
+pub use crate::shared::view::{RegistryPage, RegistryRow};
 use crate::shared::{Command, Hub};
-pub use crate::spans::{Callback, Scope, are_on as spans_are_on, current_trace, set_remote_parent};
 #[cfg(feature = "streams")]
 #[doc(hidden)]
 pub use crate::streams::observer::{Observer, Seen};
 #[cfg(feature = "streams")]
 pub use crate::streams::{MAX_EVENT, Position};
-#[doc(hidden)]
-pub use crate::unread::{how_to_retire, is_retired_by_label, report_ignored_argument};
-pub use crate::view::{RegistryPage, RegistryRow};
-#[doc(hidden)]
-pub use crate::vitals::{Meter, Period, Symptom, Traffic, Vitals};
-#[doc(hidden)]
-pub use crate::witness::{Outgoing, Question, Topic, Transmission, Witness};
 #[doc(hidden)]
 pub use process_hub_codec::fields;
 #[doc(hidden)]
@@ -395,7 +395,7 @@ impl Layer {
         common
             .iter()
             .chain(own)
-            .map(|(key, value)| crate::timing::label(key, value))
+            .map(|(key, value)| crate::observe::timing::label(key, value))
             .collect()
     }
 }

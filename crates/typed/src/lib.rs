@@ -63,111 +63,77 @@ compile_error!(
 extern crate self as process_hub_typed;
 
 // The files in `examples/` are parts of doc comments. They need the macros and TCP, so the package `manual` runs them.
-mod blocks;
-mod checkup;
 mod child;
-mod clock;
-mod codec;
-#[cfg(feature = "conformance")]
-pub mod conformance;
-mod context;
-mod direct;
-mod distributor;
-mod error;
 mod event_loop;
-mod events;
-mod group;
 mod handle;
-mod health_rules;
-mod hooks;
 mod instance;
-mod kinds;
 pub mod layer;
-#[cfg_attr(not(feature = "signals"), doc(hidden))]
-pub mod leaving;
-mod local_only;
-mod log_backoff;
-mod marks;
-mod messages;
-mod moment;
-mod options;
-pub mod record;
-mod reflect;
-#[cfg(feature = "json")]
-pub mod release;
-mod resources;
+mod links;
+mod observe;
 mod runtime;
-pub mod saved;
-mod services;
-mod session;
 mod shared;
-mod spans;
-mod spec;
-mod start;
-mod state;
-mod stats;
-mod strategy_guard;
 #[cfg(feature = "streams")]
 mod streams;
-pub mod testing;
-mod timing;
-mod transport;
-mod unread;
-mod view;
-mod vitals;
-mod wait;
-mod wakeups;
-mod watch;
-mod witness;
+mod test_aids;
+
+#[cfg_attr(not(feature = "signals"), doc(hidden))]
+pub use handle::leaving;
+pub use observe::record;
+pub use shared::saved;
+#[cfg(feature = "conformance")]
+pub use test_aids::conformance;
+#[cfg(feature = "json")]
+pub use test_aids::release;
+pub use test_aids::testing;
 
 use process_hub_core::log;
 
 #[doc(hidden)]
 pub use crate::instance::progress::advance_coarse_clock;
 
-pub use checkup::{Checkup, HubCheckup};
+pub use child::clock::Clock;
+pub use child::codec::{CodecError, Encoding, OldArgs};
+pub use child::context::Context;
+pub use child::marks::mark;
+pub use child::messages::MessageFor;
+pub use child::moment::Moment;
+pub use child::resources::{MissingResource, Needs};
+pub use child::spec::SpecExt;
+pub use child::state::State;
 pub use child::{Child, ChildError, ServeCause, StartCause, StopCause};
-pub use clock::Clock;
-pub use codec::{CodecError, Encoding, OldArgs};
-pub use context::Context;
-pub use distributor::Distributor;
-#[cfg(feature = "json")]
-pub use error::JsonError;
-pub use error::{
-    CallError, Closed, GetOrStartError, LeaveError, LeaveHubError, NodeFailure, OpenHubError, ResetError, SaveError,
-    SelfWait, SpecError, StartError, StartNodeError, SteerError, StopError,
-};
-pub use events::{Events, HubEvent};
-pub use group::{Gathered, Group, GroupError};
 #[cfg(feature = "json")]
 pub use handle::JsonCodec;
+pub use handle::events::{Events, HubEvent};
+pub use handle::group::{Gathered, Group, GroupError};
+pub use handle::start_node::start;
 pub use handle::{
     ChildAddress, ChildEntry, ChildQuery, ChildRef, ChildWatch, HookHandlers, HubBuilder, MetadataError, Monitor,
     NodeHandle, Operator, Pending, RawChildRef, StartChildren, StopChildren, WatchMembers,
 };
-pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};
 pub use instance::reply::Responder;
 pub use instance::sources::TaskKey;
 pub use instance::timers::TimerKey;
-pub use log_backoff::Trouble;
-pub use marks::mark;
-pub use messages::MessageFor;
-pub use moment::Moment;
-pub use options::{LinkLimits, NodeOptions};
-pub use resources::{MissingResource, Needs};
+pub use links::transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
+pub use observe::checkup::{Checkup, HubCheckup};
+pub use observe::log_backoff::Trouble;
+pub use observe::stats::StatsSnapshot;
 pub use runtime::Runtime;
+pub use shared::distributor::Distributor;
+#[cfg(feature = "json")]
+pub use shared::error::JsonError;
+pub use shared::error::{
+    CallError, Closed, GetOrStartError, LeaveError, LeaveHubError, NodeFailure, OpenHubError, ResetError, SaveError,
+    SelfWait, SpecError, StartError, StartNodeError, SteerError, StopError,
+};
+pub use shared::hooks::{HandlerInfo, HookError, HookHandler};
+pub use shared::options::{LinkLimits, NodeOptions};
+pub use shared::view::{ChildList, ChildLookup};
 pub use shared::{Hub, OnBlocked};
-pub use spec::SpecExt;
-pub use start::start;
-pub use state::State;
-pub use stats::StatsSnapshot;
 #[cfg(all(fuzzing, feature = "streams"))]
 pub use streams::fuzz::fuzz_datagrams;
 #[cfg(feature = "streams")]
 pub use streams::{EventId, EventIdError, Publisher, ReplyStream, StreamError, Streamed, Subscription, Update};
-pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
-pub use view::{ChildList, ChildLookup};
 
 /// The version of the `metrics` crate that nodes report to. A recorder built on another version receives nothing.
 #[cfg(feature = "metrics")]

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 const PAGE: &str = include_str!("../../../docs/reference/driver.md");
-const EFFECTS: &str = include_str!("../../../core/src/driver/effect.rs");
-const INPUTS: &str = include_str!("../../../core/src/driver/input.rs");
+const EFFECTS: &str = include_str!("../../../core/src/api/driver/effect.rs");
+const INPUTS: &str = include_str!("../../../core/src/api/driver/input.rs");
 
 /// The variants of an enum, read from its source: a test outside the core cannot match a non-exhaustive enum in full.
 fn variants<'a>(source: &'a str, name: &str) -> BTreeSet<&'a str> {

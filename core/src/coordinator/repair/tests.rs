@@ -8,14 +8,14 @@ use crate::config::{HubConfig, Partition};
 use crate::coordinator::{Hub, HubInput};
 use crate::driver::{Effect, Effects, Packet, Reply, Request};
 use crate::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
-use crate::protocol::{
-    Attributes, Batch, Hello, HubMessage, Message, Phase, Snapshot, WireContext, WireMemory, WireSeen,
-};
 use crate::request::StartOptions;
 use crate::saved::{RestoreError, SavedPart};
 use crate::spec::ChildSpec;
 use crate::sync::whole_context;
 use crate::time::Time;
+use crate::wire::protocol::{
+    Attributes, Batch, Hello, HubMessage, Message, Phase, Snapshot, WireContext, WireMemory, WireSeen,
+};
 
 fn hub(name: &str, boot: u64) -> Hub {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(boot) };

@@ -6,8 +6,8 @@ use super::*;
 use crate::driver::{Effect, Effects, Packet, StopReason};
 use crate::id::RequestId;
 use crate::membership::Membership;
-use crate::protocol::Message;
-use crate::sync::outbox::Outbox;
+use crate::step::outbox::Outbox;
+use crate::wire::protocol::Message;
 
 const SEQUENCE: u64 = 1;
 

@@ -9,9 +9,9 @@ use alloc::vec::Vec;
 
 use super::*;
 use crate::id::Boot;
+use crate::membership::view::{Members, ViewMember};
 use crate::placement::targets::{TargetInputs, targets};
-use crate::protocol::{Attributes, Phase};
-use crate::view::{Members, ViewMember};
+use crate::wire::protocol::{Attributes, Phase};
 
 const COLD: Policy = Policy {
     is_hot_swap: false,

@@ -2,7 +2,7 @@
 
 use super::node::{Node, member};
 use super::*;
-use crate::protocol::Phase;
+use crate::wire::protocol::Phase;
 
 /// A node whose disk holds its grant to `b`.
 fn with_disk() -> Node {

@@ -2,9 +2,9 @@
 
 use super::node::{Node, member};
 use super::*;
-use crate::peers::incarnations::Incarnations;
-use crate::protocol::{HubMessage, Phase, WireLoss, WireMemory};
-use crate::view::ChildSummary;
+use crate::membership::peers::incarnations::Incarnations;
+use crate::membership::view::ChildSummary;
+use crate::wire::protocol::{HubMessage, Phase, WireLoss, WireMemory};
 
 const ALL: [&str; 3] = ["a", "b", "c"];
 

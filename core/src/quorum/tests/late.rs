@@ -2,9 +2,9 @@
 
 use super::node::{Node, member};
 use super::*;
-use crate::peers::incarnations::Incarnations;
-use crate::protocol::Phase;
-use crate::view::ChildSummary;
+use crate::membership::peers::incarnations::Incarnations;
+use crate::membership::view::ChildSummary;
+use crate::wire::protocol::Phase;
 
 /// A serving node that has marked its view, and has begun the round that is to confirm it.
 fn confirming() -> (Node, ViewConfirmation) {
@@ -303,7 +303,8 @@ fn report_of_a_leave_never_outlasts_a_later_incarnation() {
     assert_eq!(a.quorum.leavers(), [c(2)]);
 
     let mut incarnations = Incarnations::default();
-    let back = crate::peers::incarnations::Incarnation { boot: Boot(3), start_boot: Boot(3), forgotten: false };
+    let back =
+        crate::membership::peers::incarnations::Incarnation { boot: Boot(3), start_boot: Boot(3), forgotten: false };
     incarnations.record(&name("c"), back);
     a.with(|quorum, _, topology| quorum.review_leavers(topology, &incarnations));
     assert_eq!(a.quorum.leavers(), []);

@@ -2,13 +2,13 @@
 
 use super::*;
 use crate::driver::{Effect, Effects, Packet};
-use crate::peers::incarnations::Incarnations;
-use crate::peers::peer::Peer;
-use crate::peers::{Peers, Topology};
-use crate::protocol::{Attributes, HubMessage, Message, Phase};
+use crate::membership::peers::incarnations::Incarnations;
+use crate::membership::peers::peer::Peer;
+use crate::membership::peers::{Peers, Topology};
+use crate::membership::view::{View, ViewMember};
 use crate::registry::ME;
 use crate::step::Step;
-use crate::view::{View, ViewMember};
+use crate::wire::protocol::{Attributes, HubMessage, Message, Phase};
 use crate::wire::version::PROTOCOL;
 
 /// The quorum of node `a` in a cluster of three, and the state that a hub would lend it.

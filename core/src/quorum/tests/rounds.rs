@@ -2,9 +2,9 @@
 
 use super::node::{Node, member};
 use super::*;
-use crate::peers::incarnations::Incarnations;
-use crate::protocol::{HubMessage, Phase};
-use crate::view::ChildSummary;
+use crate::membership::peers::incarnations::Incarnations;
+use crate::membership::view::ChildSummary;
+use crate::wire::protocol::{HubMessage, Phase};
 
 #[test]
 fn hub_serves_from_a_majority_until_the_lease_ends() {

@@ -2,7 +2,7 @@
 
 use super::node::{Node, member};
 use super::*;
-use crate::protocol::Phase;
+use crate::wire::protocol::Phase;
 
 fn switch(a: &mut Node, partition: Partition, lease_seconds: u64) {
     let lease = Duration::from_secs(lease_seconds);

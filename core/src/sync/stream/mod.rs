@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 use core::ops::Bound;
 use core::time::Duration;
 
-use crate::protocol::{Batch, Mark, Prompt, Snapshot};
 use crate::registry::{HostIx, Key};
 use crate::time::Time;
+use crate::wire::protocol::{Batch, Mark, Prompt, Snapshot};
 
 /// Without an open link, unacknowledged batches are sent again after this long without progress, then after twice as
 /// long, and so on.

@@ -23,11 +23,11 @@ use smol_str::SmolStr;
 use crate::config::{HubOptions, spell_out_stored};
 use crate::driver::{Belongings, ChildEvent, Input, Packet, Queued, Request, SendOptions};
 use crate::id::{HubId, RequestId};
-use crate::protocol::Message;
 use crate::steering::Steer;
 use crate::time::Time;
 use crate::wire::DecodeError;
 use crate::wire::codec::decode_body;
+use crate::wire::protocol::Message;
 use crate::wire::version::OLDEST;
 
 /// The first bytes of an envelope. A real membership datagram begins with the length of a name, and so never with 0.

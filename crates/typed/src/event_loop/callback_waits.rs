@@ -10,9 +10,9 @@ use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::request::CallError as Refusal;
 use tokio::sync::oneshot;
 
-use crate::error::CallError;
 use crate::event_loop::Driver;
 use crate::instance::current::CurrentInstance;
+use crate::shared::error::CallError;
 
 /// The open messages of callbacks that may wait for room.
 #[derive(Debug, Default)]

@@ -14,15 +14,15 @@ use process_hub_core::steering::Steered;
 use process_hub_core::{Lane, LoadSample, NotReady, Phase, StopReason, Time};
 use smol_str::SmolStr;
 
-use crate::error::OpenHubError;
 use crate::event_loop::children::{NewInstance, unfit};
 use crate::event_loop::reporting::refusals;
 use crate::event_loop::{Caller, Driver};
-use crate::events::HubEvent;
+use crate::handle::events::HubEvent;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
 use crate::layer::Layer;
 use crate::shared::HubSlot;
-use crate::view::{ReadView, RowChange};
+use crate::shared::error::OpenHubError;
+use crate::shared::view::{ReadView, RowChange};
 
 const LOG: &str = "process_hub::driver::effects";
 

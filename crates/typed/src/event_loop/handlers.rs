@@ -10,10 +10,10 @@ use process_hub_core::id::{ChildId, HubId, NodeId};
 use process_hub_core::spec::ChildSpec;
 
 use crate::child::StartCause;
-use crate::error::Closed;
 use crate::event_loop::Driver;
-use crate::hooks::{Change, HandlerTimeouts, HookError, NewInstance, discard};
 use crate::shared::Hub;
+use crate::shared::error::Closed;
+use crate::shared::hooks::{Change, HandlerTimeouts, HookError, NewInstance, discard};
 
 /// The core's knowledge of a hub's handlers. The default is that of a new hub.
 #[derive(Clone, Copy, Default)]

@@ -11,11 +11,11 @@ use process_hub_core::Time;
 use process_hub_core::driver::ChildEvent;
 use tokio::sync::mpsc;
 
+use crate::links::SessionEvent;
 use crate::runtime::AnyRuntime;
+use crate::runtime::wakeups::Alarm;
 use crate::saved::WriteResult;
-use crate::session::SessionEvent;
 use crate::shared::{ChildReport, Command, Report};
-use crate::wakeups::Alarm;
 
 /// The most inputs taken from a channel at once. The links are flushed after each batch.
 const MAX_BATCH: usize = 512;

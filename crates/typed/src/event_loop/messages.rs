@@ -8,10 +8,10 @@ use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::monitor::{MonitorError, WatchFrom};
 use tokio::sync::oneshot;
 
-use crate::error::CallError;
 use crate::event_loop::callback_waits::CallbackWait;
 use crate::event_loop::{Caller, Driver};
 use crate::instance::current::CurrentInstance;
+use crate::shared::error::CallError;
 use crate::shared::{AwaitedEnd, OpenedWatch};
 
 impl Driver {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::spec::ChildSpec;
 
-use crate::view::ReadView;
+use crate::shared::view::ReadView;
 
 /// The declared specs of the children whose mirrored specs have changed metadata.
 #[derive(Default)]

@@ -54,7 +54,6 @@ use process_hub_core::id::{Addr, HubId, RequestId};
 use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::{CallError, OpenHubError};
 use crate::event_loop::callback_waits::CallbackWaits;
 use crate::event_loop::children::start_cause::UnseenChildren;
 use crate::event_loop::children::{Abandoned, Children};
@@ -75,9 +74,10 @@ use crate::event_loop::reporting::quorum::QuorumMonitor;
 use crate::event_loop::reporting::settings::SettingsMonitor;
 use crate::event_loop::step::CallCaches;
 use crate::instance::yield_now;
+use crate::links::{ListenGuard, Opened, SessionEvent};
 use crate::record::Recorder;
 use crate::saved::WriteResult;
-use crate::session::{ListenGuard, Opened, SessionEvent};
+use crate::shared::error::{CallError, OpenHubError};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 
 #[cfg(test)]
@@ -145,7 +145,7 @@ struct Driver {
     /// The addresses to join, as configured.
     seeds: Vec<Addr>,
     /// Limits the rate of log lines about specs that this node cannot read.
-    unreadable_spec_backoff: crate::log_backoff::Trouble,
+    unreadable_spec_backoff: crate::observe::log_backoff::Trouble,
     declared_specs: metadata::DeclaredSpecs,
 }
 

@@ -10,28 +10,28 @@ use process_hub_core::wire::record::Beginning;
 use tokio::sync::{mpsc, oneshot};
 use tracing::Instrument;
 
-use crate::error::StartNodeError;
 use crate::event_loop::Driver;
 use crate::event_loop::disk::persisting::Persister;
 use crate::event_loop::disk::saving::Saver;
 use crate::event_loop::inbox::Inbox;
 use crate::event_loop::links::dialler::Dialler;
 use crate::event_loop::movable::Movable;
-use crate::options::NodeOptions;
+use crate::links::transport::{Listener, Transport};
+use crate::links::{self, Credentials};
+use crate::observe::stats::Stats;
 use crate::record::Recorder;
+use crate::runtime::wait::unless;
+use crate::runtime::watch;
 use crate::runtime::{AnyRuntime, Runtime};
-use crate::session::{self, Credentials};
+use crate::shared::error::StartNodeError;
+use crate::shared::options::NodeOptions;
 use crate::shared::{NodeShared, ServiceStage};
-use crate::stats::Stats;
-use crate::transport::{Listener, Transport};
-use crate::wait::unless;
-use crate::watch;
 
 const LOG: &str = "process_hub::driver::spawn";
 
 /// Capacity of the command channel. When it is full, callers wait.
 const COMMAND_CAPACITY: usize = 1_024;
-/// Capacity of the session event channel. Messages use up the [`session::ReadBudget`] long before it is full.
+/// Capacity of the session event channel. Messages use up the [`links::ReadBudget`] long before it is full.
 const SESSION_EVENT_CAPACITY: usize = 1 << 16;
 
 /// Binds the node's address and spawns the driver and the tasks of its links.
@@ -98,8 +98,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let (news, from_links) = mpsc::channel(SESSION_EVENT_CAPACITY);
     let (accepted, accepted_links) = mpsc::unbounded_channel();
     let (stop, stopped) = oneshot::channel();
-    let links =
-        session::Links::new(runtime.clone(), transport, shared.clone(), &options, credentials, (news, accepted));
+    let links = links::Links::new(runtime.clone(), transport, shared.clone(), &options, credentials, (news, accepted));
     let links = Arc::new(links);
     let span = tracing::info_span!(target: LOG, "node", node = %shared.member.node, boot = shared.member.boot.0);
     let dialler = Dialler { links: links.clone(), span: span.clone() };
@@ -115,7 +114,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     driver.hub_options.max_protocol = options.max_protocol;
     driver.begin_search(&options.join);
     for addr in &options.join {
-        runtime.spawn(session::resolve_periodically(links.clone(), addr.clone()).instrument(span.clone()));
+        runtime.spawn(links::resolve_periodically(links.clone(), addr.clone()).instrument(span.clone()));
     }
     let inbox = Inbox::new(from_handles, from_children, from_links, from_store);
     let period = options.membership.keepalive;
@@ -133,8 +132,8 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
             .stall_guard
             .run(&links.runtime, period, rescue, || links.node.stats.keepalives_late.increment());
         // The stall guard and the survey never complete; they are dropped when the accept loop ends.
-        let endless = unless(guard, session::survey(&links));
-        let _ = unless(session::accept(links.clone(), listener, stopped), endless).await;
+        let endless = unless(guard, links::survey(&links));
+        let _ = unless(links::accept(links.clone(), listener, stopped), endless).await;
     };
     runtime.spawn(accepts.instrument(span));
     driver.spawn(&runtime);

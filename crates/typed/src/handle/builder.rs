@@ -11,21 +11,21 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, oneshot};
 
+use crate::child::health_rules::HealthRules;
+use crate::child::kinds::Kinds;
+use crate::child::resources::{Needs, Resources};
 use crate::child::{Child, ChildError};
-use crate::direct::Routes;
-use crate::direct::remote::Remote;
-use crate::distributor::{AnyDistributor, Distributor};
-use crate::error::{Closed, OpenHubError};
-use crate::health_rules::HealthRules;
-use crate::hooks::{Change, HookHandler, Hooks};
-use crate::kinds::Kinds;
+use crate::instance::direct::Routes;
+use crate::instance::direct::remote::Remote;
 use crate::layer::{Extension, Extensions, Layer};
-use crate::resources::{Needs, Resources};
+use crate::observe::timing::Timing;
+use crate::runtime::watch;
+use crate::shared::distributor::{AnyDistributor, Distributor};
+use crate::shared::error::{Closed, OpenHubError};
+use crate::shared::hooks::{Change, HookHandler, Hooks};
+use crate::shared::strategy_guard::{guard_distribution, guard_strategies};
+use crate::shared::view::ReadView;
 use crate::shared::{Command, Hub, HubShared, NodeShared, OnBlocked, ReadinessObstacles, await_answer};
-use crate::strategy_guard::{guard_distribution, guard_strategies};
-use crate::timing::Timing;
-use crate::view::ReadView;
-use crate::watch;
 
 /// How many events a slow receiver may be behind before it misses some.
 const EVENT_CAPACITY: usize = 4_096;

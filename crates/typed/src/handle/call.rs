@@ -1,4 +1,4 @@
-//! Calls and casts: sent [directly](crate::direct) if a route is open, otherwise through the driver.
+//! Calls and casts: sent [directly](crate::instance::direct) if a route is open, otherwise through the driver.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -15,18 +15,18 @@ use process_hub_core::{Phase, Time};
 use tokio::sync::oneshot;
 
 use crate::child::Child;
-use crate::codec;
-use crate::direct::message::{Answer, Call, Cast};
-use crate::direct::{Ticket, Unrouted, watchdog};
-use crate::error::{CallError, Closed};
+use crate::child::codec;
 use crate::handle::resend::{PendingSend, ResendPolicy};
 use crate::instance::current::CurrentInstance;
+use crate::instance::direct::message::{Answer, Call, Cast};
+use crate::instance::direct::{Ticket, Unrouted, watchdog};
 use crate::instance::mailbox::{Mailbox, PushedCall, PushedCast};
 use crate::instance::yield_now;
+use crate::observe::spans::current_trace;
+use crate::observe::witness::{Outgoing, Witness};
 use crate::runtime::BoxFuture;
+use crate::shared::error::{CallError, Closed};
 use crate::shared::{Command, Hub, await_answer};
-use crate::spans::current_trace;
-use crate::witness::{Outgoing, Witness};
 
 /// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);

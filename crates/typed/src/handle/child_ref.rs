@@ -9,12 +9,12 @@ use std::time::Duration;
 use process_hub_core::id::{ChildId, IdError, Pid};
 
 use crate::child::Child;
-use crate::codec::CodecError;
-use crate::error::CallError;
+use crate::child::codec::CodecError;
+use crate::child::messages::MessageFor;
 use crate::handle::call::{CALL_TIMEOUT, CastTerms, WhenFull};
 use crate::handle::resend::ResendPolicy;
-use crate::messages::MessageFor;
 use crate::shared::Hub;
+use crate::shared::error::CallError;
 
 /// Sends messages to one child, on any node. It stays valid when the child restarts or moves. Cheap to clone.
 ///

@@ -11,8 +11,8 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::leave::time_to_wait;
 use tokio::sync::oneshot;
 
-use crate::error::Closed;
 use crate::layer::Layer;
+use crate::shared::error::Closed;
 use crate::shared::{Hub, NodeShared, ask, await_answer, leave_situation};
 
 /// Gives the extensions of `hubs` up to two thirds of `deadline`, and then sends the request to leave with the time

@@ -9,11 +9,11 @@ use process_hub_core::request::{GetOrStartError as Refusal, StartOptions};
 use process_hub_core::spec::{ChildSpec, Restart};
 
 use crate::child::Child;
-use crate::error::{Closed, GetOrStartError, SpecError};
+use crate::child::spec::SpecExt;
 use crate::handle::ChildRef;
 use crate::handle::resend::ResendPolicy;
+use crate::shared::error::{Closed, GetOrStartError, SpecError};
 use crate::shared::{Awaited, Hub, ask};
-use crate::spec::SpecExt;
 
 /// How long a caller waits before it asks an overloaded node again.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(64);

@@ -6,8 +6,8 @@ use process_hub_core::hook::{HookEvent, HookKind};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
-use crate::error::Closed;
-use crate::hooks::{Change, HandlerInfo, HookError, HookHandler, run_handlers};
+use crate::shared::error::Closed;
+use crate::shared::hooks::{Change, HandlerInfo, HookError, HookHandler, run_handlers};
 use crate::shared::{Command, Hub, await_answer};
 
 impl Hub {

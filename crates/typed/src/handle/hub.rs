@@ -5,10 +5,10 @@ use process_hub_core::id::{ChildId, Kind, Pid};
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
 
-use crate::error::{Closed, StartError, StopError};
-use crate::events::Events;
+use crate::handle::events::Events;
 use crate::handle::{StartChildren, StopChildren};
 use crate::shared::Hub;
+use crate::shared::error::{Closed, StartError, StopError};
 
 impl Hub {
     /// The kinds of children this node knows in this hub, sorted.

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use process_hub_core::id::Kind;
 use serde_json::Value;
 
-use crate::error::JsonError;
 use crate::shared::Hub;
+use crate::shared::error::JsonError;
 
 impl Hub {
     /// Converts the arguments, messages and replies of the registered kinds to and from JSON.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use process_hub_core::Stayed;
 use process_hub_core::driver::{Reply, Request};
 
-use crate::error::{Closed, LeaveHubError};
 use crate::handle::departure::depart;
+use crate::shared::error::{Closed, LeaveHubError};
 use crate::shared::{Awaited, Hub};
 
 impl Hub {

@@ -8,7 +8,7 @@ use process_hub_core::spec::{ChildSpec, MetaValue};
 use crate::child::Child;
 use crate::handle::{ChildRef, RawChildRef};
 use crate::shared::Hub;
-use crate::view::{ChildList, ChildLookup};
+use crate::shared::view::{ChildList, ChildLookup};
 
 impl Hub {
     /// Looks up one child, which need not exist.

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use process_hub_core::MemberInfo;
 use tokio::sync::mpsc;
 
-use crate::error::Closed;
+use crate::runtime::wait::unless;
+use crate::runtime::watch;
 use crate::shared::Command;
-use crate::wait::unless;
-use crate::watch;
+use crate::shared::error::Closed;
 
 /// Watches a node's list of members. A slow watcher never delays the node.
 #[derive(Clone, Debug)]

@@ -6,9 +6,9 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::metadata::{MetadataChange, MetadataError as Refusal};
 use process_hub_core::spec::Metadata;
 
-use crate::error::Closed;
 use crate::handle::ChildEntry;
 use crate::shared::ask;
+use crate::shared::error::Closed;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

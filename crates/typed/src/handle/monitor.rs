@@ -8,9 +8,9 @@ use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::monitor::{EndReason, MonitorError};
 use tokio::sync::oneshot;
 
+use crate::observe::witness::{Narrator, Topic};
+use crate::runtime::wait::unless;
 use crate::shared::{Awaited, AwaitedEnd, Command, Hub, await_answer};
-use crate::wait::unless;
-use crate::witness::{Narrator, Topic};
 use crate::{Child, ChildRef, Context, TaskKey};
 
 /// A future for the end of one instance, from [`Hub::monitor`]. Dropping the monitor ends the watch.

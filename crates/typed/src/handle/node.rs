@@ -10,12 +10,12 @@ use process_hub_core::id::{Addr, HubId, Member};
 use process_hub_core::leave::Situation;
 use process_hub_core::{LastCopies, LeaveAccount, MemberInfo, Stayed};
 
-use crate::checkup::Checkup;
-use crate::error::{Closed, LeaveError, NodeFailure};
 use crate::handle::departure::depart;
 use crate::handle::{HubBuilder, WatchMembers};
+use crate::observe::checkup::Checkup;
+use crate::observe::stats::StatsSnapshot;
+use crate::shared::error::{Closed, LeaveError, NodeFailure};
 use crate::shared::{Awaited, Command, Hub, NodeShared, leave_situation};
-use crate::stats::StatsSnapshot;
 
 /// One node of a cluster. Cheap to clone; the node runs until it leaves or is shut down, even if all handles are
 /// dropped.

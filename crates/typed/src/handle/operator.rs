@@ -9,8 +9,8 @@ use process_hub_core::spec::{Labels, Restart};
 use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
 use process_hub_core::{Lock, Margin, Mismatch};
 
-use crate::error::{Closed, ResetError, SteerError};
 use crate::layer::Layer;
+use crate::shared::error::{Closed, ResetError, SteerError};
 use crate::shared::{Awaited, Hub, ask};
 
 impl Hub {

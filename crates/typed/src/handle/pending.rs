@@ -4,7 +4,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use crate::error::Closed;
+use crate::shared::error::Closed;
 
 /// The outcome of an operation in progress, to await later. Dropping it cancels the wait, not the operation.
 #[must_use = "the outcome is lost unless this is awaited"]

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::request::Target;
 
-use crate::error::CallError;
 use crate::handle::call::{CALL_TIMEOUT, CastTerms, WhenFull};
 use crate::shared::Hub;
+use crate::shared::error::CallError;
 
 /// A [`ChildRef`](crate::ChildRef) whose messages and replies are bytes in the encoding of the child's kind. Returned
 /// by [`ChildEntry::raw`](crate::ChildEntry::raw).

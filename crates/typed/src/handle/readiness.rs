@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use process_hub_core::{NotReady, Time};
 
-use crate::error::Closed;
 use crate::handle::NodeHandle;
 use crate::instance::current::CurrentInstance;
+use crate::runtime::wait::unless;
 use crate::shared::Hub;
-use crate::wait::unless;
+use crate::shared::error::Closed;
 
 const MAX_WAIT_FOR_STARTS: Duration = Duration::from_secs(3);
 

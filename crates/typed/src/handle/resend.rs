@@ -10,7 +10,7 @@ use process_hub_core::host::resend::Attempts;
 use process_hub_core::request::{CallError as Refusal, Target};
 use process_hub_core::spec::ChildSpec;
 
-use crate::direct::Ticket;
+use crate::instance::direct::Ticket;
 use crate::{CallError, Child, GetOrStartError, Hub};
 
 /// The refusals after which a handle sends a message again.

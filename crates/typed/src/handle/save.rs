@@ -7,10 +7,10 @@ use std::time::Duration;
 use process_hub_core::driver::{Reply, Request};
 use tokio::sync::oneshot;
 
-use crate::error::{Closed, SaveError, SelfWait};
 use crate::handle::Pending;
+use crate::runtime::wait::unless;
+use crate::shared::error::{Closed, SaveError, SelfWait};
 use crate::shared::{Awaited, Command, Hub, await_answer, submit};
-use crate::wait::unless;
 
 impl Hub {
     /// Saves the hub now, and waits until this node's store has written every start and stop that this node knew of

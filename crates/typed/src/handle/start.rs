@@ -12,10 +12,10 @@ use process_hub_core::request::{
 };
 use process_hub_core::spec::{ChildSpec, Metadata};
 
-use crate::error::{Closed, SaveError, StartError};
 use crate::handle::save::{SaveWait, submit_durably};
 use crate::handle::{ChildWatch, Pending};
 use crate::runtime::BoxFuture;
+use crate::shared::error::{Closed, SaveError, StartError};
 use crate::shared::{Awaited, Hub, ask};
 
 /// A request to start children. Await it to get the outcome, call [`StartChildren::submit`] to await the outcome later,

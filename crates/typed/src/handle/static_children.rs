@@ -12,11 +12,11 @@ use process_hub_core::id::ChildId;
 use process_hub_core::request::{ChildFailure, GetOrStartError, StartOptions, StartOutcome};
 use process_hub_core::spec::{ChildSpec, Restart};
 
-use crate::error::Closed;
-use crate::events::HubEvent;
+use crate::handle::events::HubEvent;
 use crate::layer::{Layer, Symptom};
+use crate::runtime::wait::unless;
+use crate::shared::error::Closed;
 use crate::shared::{Hub, ask, await_answer, submit};
-use crate::wait::unless;
 
 // Finding `static_child_failing` (error): while a node repeats the start of a
 //   [static child](../children/starting.md#static-children)

@@ -7,10 +7,10 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{StopError as Refusal, StopOptions, StopOutcome, StopResult};
 
-use crate::error::{Closed, SaveError, StopError};
 use crate::handle::Pending;
 use crate::handle::save::{SaveWait, submit_durably};
 use crate::runtime::BoxFuture;
+use crate::shared::error::{Closed, SaveError, StopError};
 use crate::shared::{Awaited, Hub, ask};
 
 /// A request to stop children. Await it to get the outcome, call [`StopChildren::submit`] to await the outcome later,

@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::child::Child;
-use crate::context::Context;
+use crate::child::context::Context;
 use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;
 use crate::instance::deferral::MoveDeferral;
@@ -21,8 +21,8 @@ use crate::instance::reply::DeferredReplies;
 use crate::instance::sources::Sources;
 use crate::instance::timers::Timers;
 use crate::instance::watches::{WatchReport, Watches};
+use crate::runtime::wait::unless;
 use crate::runtime::{AnyRuntime, BoxFuture};
-use crate::wait::unless;
 
 type Closure<C> = Box<dyn FnOnce(&mut C, &mut Context<C>) + Send>;
 

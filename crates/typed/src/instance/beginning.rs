@@ -3,8 +3,8 @@
 
 use process_hub_core::driver::ChildEvent;
 
+use crate::child::context::Context;
 use crate::child::{Child, StopCause};
-use crate::context::Context;
 use crate::instance::mailbox::Mailbox;
 use crate::instance::{Outcome, guarded, outcome, report, serving};
 

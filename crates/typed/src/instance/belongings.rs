@@ -18,8 +18,8 @@ use super::mailbox::Mailbox;
 use super::timers::Timers;
 use super::timers::moving::{self, CarriedTimer};
 use super::watches::{self, Watches};
+use crate::child::context::Context;
 use crate::child::{Child, ChildError, ServeCause, StopCause};
-use crate::context::Context;
 use crate::shared::{Hub, Report};
 #[cfg(feature = "streams")]
 use crate::streams::CarriedEvents;

@@ -8,14 +8,14 @@ use process_hub_core::driver::{Belongings, ChildEvent};
 use process_hub_core::{StateUse, Time};
 use smol_str::SmolStr;
 
+use crate::child::context::Context;
+use crate::child::state::State;
+use crate::child::unread;
 use crate::child::{Child, ChildError};
-use crate::context::Context;
 use crate::instance::belongings::Inheritance;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
 use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
-use crate::state::State;
-use crate::unread;
-use crate::witness::Narrator;
+use crate::observe::witness::Narrator;
 
 /// Delays a handover until the child has sent its deferred replies, and has handled the results of its tasks. Returns
 /// `freeze` if there is no need to wait.

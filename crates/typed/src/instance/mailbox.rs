@@ -29,10 +29,10 @@ use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
 use process_hub_core::{CallKey, StateUse, StopReason, Time};
 
-use crate::direct::message::{AnyCall, AnyCast};
-use crate::direct::remote::SharedShortcut;
 use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;
+use crate::instance::direct::message::{AnyCall, AnyCast};
+use crate::instance::direct::remote::SharedShortcut;
 use crate::instance::own_casts::OwnCasts;
 use crate::instance::progress::{Blocking, CallbackProgress, OpenTasks, SnapshotProgress};
 
@@ -47,7 +47,7 @@ const MIN_CAPACITY: u32 = 2;
 /// that receives one message at a time does not allocate for each.
 const MAX_IDLE_SLOTS: usize = 4;
 
-/// An entry of the queue: an encoded message from the driver or a link, or a [direct](crate::direct) call or cast.
+/// An entry of the queue: an encoded message from the driver or a link, or a [direct](crate::instance::direct) call or cast.
 #[derive(Debug)]
 pub(crate) enum MailboxEntry {
     Encoded(Envelope),

@@ -7,7 +7,7 @@
 //! | the core | the decision that an instance starts, serves, freezes or stops | effects, which the loop applies |
 //! | the loop (`event_loop/children`) | the instance's table entry, stop deadline and direct route | the mailbox |
 //! | the task ([`run`]) | the child's value and its [`Context`], with timers and deferred replies | [`Report`]s |
-//! | handles and links | no part of the instance | the loop, or the mailbox while a [route](crate::direct) is open |
+//! | handles and links | no part of the instance | the loop, or the mailbox while a [route](crate::instance::direct) is open |
 //!
 //! They share only the [`Mailbox`], which holds the messages and the loop's commands. Only the task runs the child's
 //! callbacks, one at a time, and it reads a command only between two of them. A kill does not wait for that.
@@ -52,6 +52,7 @@ pub(crate) mod beginning;
 pub(crate) mod belongings;
 pub(crate) mod current;
 pub(crate) mod deferral;
+pub(crate) mod direct;
 mod handover;
 mod idle;
 pub(crate) mod mailbox;
@@ -79,17 +80,17 @@ use process_hub_core::id::Token;
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
 
+use crate::child::codec::{self, CodecError, Encoding};
+use crate::child::context::Context;
+use crate::child::unread;
 use crate::child::{Child, ChildError, StartCause, StopCause, truncated};
-use crate::codec::{self, CodecError, Encoding};
-use crate::context::Context;
-use crate::direct::message::{Call, Cast};
 use crate::instance::background::Event;
 use crate::instance::beginning::Duty;
+use crate::instance::direct::message::{Call, Cast};
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
 use crate::instance::reply::Caller;
+use crate::observe::spans::Callback;
 use crate::shared::{Hub, Report};
-use crate::spans::Callback;
-use crate::unread;
 
 /// Everything needed to run an instance.
 #[derive(Debug)]
@@ -369,7 +370,7 @@ impl<C: Child> LiveInstance<C> {
                     self.show_trace(&todo);
                     self.running = self.callback_of(&todo);
 
-                    if crate::spans::are_on() {
+                    if crate::observe::spans::are_on() {
                         self.traced_callback(todo)
                     } else {
                         self.callback(todo)

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU16};
 use process_hub_core::ExitReason;
 use process_hub_core::spec::Restart;
 
-use crate::witness::{Narrator, Topic};
+use crate::observe::witness::{Narrator, Topic};
 use crate::{Child, Context};
 
 /// The casts that an instance's callbacks have sent to their own child.

@@ -11,7 +11,7 @@ use std::time::Duration;
 use process_hub_core::id::{ChildId, HubId};
 
 use crate::instance::mailbox::Mailbox;
-use crate::spans::Callback;
+use crate::observe::spans::Callback;
 use crate::{Child, Context};
 
 const IDLE: u32 = 0;

@@ -9,10 +9,10 @@ use process_hub_core::CallKey;
 use process_hub_core::driver::ChildEvent;
 use smol_str::SmolStr;
 
+use crate::child::codec::{self, Encoding};
 use crate::child::{Child, ChildError, truncated};
-use crate::codec::{self, Encoding};
-use crate::direct::message::{AnyCall, Call};
-use crate::direct::remote::SharedShortcut;
+use crate::instance::direct::message::{AnyCall, Call};
+use crate::instance::direct::remote::SharedShortcut;
 use crate::shared::Hub;
 
 /// A reply, or why there is none.

@@ -7,14 +7,14 @@ use std::time::Duration;
 use futures_util::stream::{self, Stream, StreamExt};
 use tokio::sync::oneshot;
 
+use crate::child::context::Context;
 use crate::child::{Child, ServeCause, has_begin_serving};
-use crate::context::Context;
 use crate::instance::background::{Event, cancellable};
 use crate::instance::mailbox::Mailbox;
 use crate::instance::progress::OpenTask;
 use crate::instance::sources::{Source, Sources, Task, TaskKey};
 use crate::instance::{Interruption, Outcome, catch_panic, handle_message, outcome};
-use crate::witness::{Narrator, Topic};
+use crate::observe::witness::{Narrator, Topic};
 
 /// How a move treats a task.
 #[derive(Clone, Copy, PartialEq, Eq)]

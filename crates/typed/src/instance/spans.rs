@@ -11,8 +11,8 @@ use crate::child::{Child, has_begin_serving};
 use crate::instance::background::Event;
 use crate::instance::mailbox::{AcceptState, Envelope, MailboxEntry, NextAction};
 use crate::instance::{LiveInstance, Outcome, Todo};
+use crate::observe::spans::{self, Callback, Scope};
 use crate::shared::Hub;
-use crate::spans::{self, Callback, Scope};
 
 pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 

@@ -9,9 +9,9 @@ use process_hub_core::spec::Role;
 use process_hub_core::{ExitReason, StopReason};
 use serde::{Deserialize, Serialize};
 
+use crate::child::codec;
+use crate::child::context::Context;
 use crate::child::{Child, ChildError, StopCause};
-use crate::codec;
-use crate::context::Context;
 use crate::testing::{DriverlessHub, stop};
 
 /// A child whose messages select its behaviour.

@@ -12,8 +12,8 @@ use std::time::Duration;
 use process_hub_core::Time;
 
 use self::named::NamedTimers;
+use crate::observe::witness::{Narrator, Topic};
 use crate::runtime::{AnyRuntime, BoxFuture};
-use crate::witness::{Narrator, Topic};
 
 /// Identifies a child's timer, to cancel it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

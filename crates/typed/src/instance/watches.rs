@@ -14,8 +14,8 @@ use crate::instance::belongings::{HUB_TIMEOUT, await_hub};
 use crate::instance::mailbox::Mailbox;
 use crate::instance::serving::TaskRole;
 use crate::instance::{Outcome, guarded, outcome};
+use crate::observe::witness::{Narrator, Topic};
 use crate::shared::Report;
-use crate::witness::{Narrator, Topic};
 use crate::{ChildRef, Context, TaskKey};
 
 pub(super) type Name = (HubId, ChildId);

@@ -7,12 +7,12 @@ use process_hub_core::leave::Situation;
 use process_hub_core::monitor::{MonitorError, WatchFrom};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::direct::Ticket;
-use crate::error::{CallError, Closed, SaveError, SelfWait};
-use crate::hooks::{Change, HookError};
 use crate::instance::current::CurrentInstance;
+use crate::instance::direct::Ticket;
+use crate::runtime::wait::unless;
+use crate::shared::error::{CallError, Closed, SaveError, SelfWait};
+use crate::shared::hooks::{Change, HookError};
 use crate::shared::{Awaited, AwaitedEnd, Hub, OpenedWatch};
-use crate::wait::unless;
 
 /// A command from a handle to the driver.
 #[derive(Debug)]
@@ -39,7 +39,7 @@ pub(crate) enum Command {
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// Open a new hub on this node.
-    Open { hub: Hub, answer: oneshot::Sender<Result<(), crate::error::OpenHubError>> },
+    Open { hub: Hub, answer: oneshot::Sender<Result<(), crate::shared::error::OpenHubError>> },
     /// Register or cancel hook handlers.
     Hooks { hub: HubId, change: Change, answer: oneshot::Sender<Result<(), HookError>> },
     /// Report the metrics now.
@@ -50,7 +50,7 @@ pub(crate) enum Command {
     /// Report the condition of the node.
     Checkup { answer: oneshot::Sender<crate::Checkup> },
     /// Report the condition of an instance.
-    Instance { hub: HubId, sequence: u64, answer: oneshot::Sender<Option<crate::checkup::InstanceCheckup>> },
+    Instance { hub: HubId, sequence: u64, answer: oneshot::Sender<Option<crate::observe::checkup::InstanceCheckup>> },
     /// Send a datagram to another node.
     #[cfg(feature = "streams")]
     Datagram { hub: HubId, to: process_hub_core::id::NodeId, payload: bytes::Bytes },

@@ -12,19 +12,19 @@ use process_hub_core::{NotReady, Phase};
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc};
 
-use crate::direct::Routes;
-use crate::direct::remote::Remote;
-use crate::direct::watchdog::Watchdog;
-use crate::distributor::AnyDistributor;
-use crate::events::HubEvent;
-use crate::hooks::Hooks;
-use crate::kinds::Kinds;
-use crate::resources::Resources;
+use crate::child::kinds::Kinds;
+use crate::child::resources::Resources;
+use crate::handle::events::HubEvent;
+use crate::instance::direct::Routes;
+use crate::instance::direct::remote::Remote;
+use crate::instance::direct::watchdog::Watchdog;
+use crate::observe::timing::Timing;
 use crate::runtime::AnyRuntime;
+use crate::runtime::watch;
+use crate::shared::distributor::AnyDistributor;
+use crate::shared::hooks::Hooks;
+use crate::shared::view::ReadView;
 use crate::shared::{ChildReport, Command, NodeShared, Report};
-use crate::timing::Timing;
-use crate::view::ReadView;
-use crate::watch;
 
 /// One hub as seen from this node. Cheap to clone, and any thread can use it. Lookups never wait for anything.
 ///
@@ -57,7 +57,7 @@ pub(crate) struct HubShared {
     pub(crate) on_blocked: OnBlocked,
     /// For each kind of child, how long a takeover waits for a lost node to return.
     pub(crate) takeover_delays: LiteMap<&'static str, Duration>,
-    pub(crate) health: crate::health_rules::HealthRules,
+    pub(crate) health: crate::child::health_rules::HealthRules,
     pub(crate) startup_nodes: u32,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
@@ -77,7 +77,7 @@ pub(crate) struct HubShared {
     pub(crate) warned: Mutex<std::collections::BTreeSet<(&'static str, SmolStr)>>,
     /// Signals a change of the members, of the lock, or of a child of these kinds.
     pub(crate) placement_changed: watch::Sender<()>,
-    pub(crate) services: crate::services::Services,
+    pub(crate) services: crate::shared::services::Services,
     #[cfg(feature = "streams")]
     pub(crate) streams: crate::streams::Streams,
 }

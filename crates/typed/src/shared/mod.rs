@@ -1,12 +1,21 @@
 //! State and channel messages that both `handle` and `event_loop` use. Those two modules import this one, never each
 //! other.
 
+pub(crate) mod blocks;
 mod command;
+pub(crate) mod distributor;
+pub(crate) mod error;
+pub(crate) mod hooks;
 mod hub;
 mod monitor;
 mod node;
+pub(crate) mod options;
 mod report;
+pub mod saved;
 mod self_wait;
+pub(crate) mod services;
+pub(crate) mod strategy_guard;
+pub(crate) mod view;
 
 pub use hub::{Hub, OnBlocked};
 

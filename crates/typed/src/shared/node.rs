@@ -9,15 +9,15 @@ use process_hub_core::{MemberInfo, Time, links};
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
-use crate::error::NodeFailure;
+use crate::links::ReadBudget;
+use crate::links::keepalive::StallGuard;
+use crate::links::urgent::UrgentMembers;
+use crate::observe::stats::Stats;
+use crate::observe::witness::Witness;
 use crate::runtime::AnyRuntime;
-use crate::session::ReadBudget;
-use crate::session::keepalive::StallGuard;
-use crate::session::urgent::UrgentMembers;
+use crate::runtime::watch;
+use crate::shared::error::NodeFailure;
 use crate::shared::{ChildReports, Command, HubSlot};
-use crate::stats::Stats;
-use crate::watch;
-use crate::witness::Witness;
 
 /// The state of a node that its handles, hubs, links and driver share.
 pub(crate) struct NodeShared {

@@ -6,8 +6,8 @@ use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
 use process_hub_core::id::{ChildId, HubId, RequestId};
 use tokio::sync::mpsc;
 
-use crate::direct::Ticket;
 use crate::instance::deferral::PendingLimit;
+use crate::instance::direct::Ticket;
 
 /// A report from an instance's task to the driver.
 #[derive(Debug)]

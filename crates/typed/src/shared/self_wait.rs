@@ -9,10 +9,10 @@ use std::task::Poll;
 use process_hub_core::id::{ChildId, HubId, Pid};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::error::{Closed, SelfWait};
 use crate::instance::current::CurrentInstance;
+use crate::runtime::wait::unless;
+use crate::shared::error::{Closed, SelfWait};
 use crate::shared::{Command, NodeShared, await_answer};
-use crate::wait::unless;
 
 /// The instances that must finish their running callbacks before a wait can end.
 #[derive(Clone, Debug)]

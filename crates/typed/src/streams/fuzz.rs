@@ -12,7 +12,7 @@ use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
 use super::logs::{Answers, Logs};
 use super::reply::machine::{Receiver, Sender};
 use super::wire::{Address, Batch, Body, Datagram, Position, Topic};
-use crate::codec;
+use crate::child::codec;
 
 /// The epoch of the publisher, and of the stored record.
 pub(super) const STREAM_EPOCH: u64 = 7;

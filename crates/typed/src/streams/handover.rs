@@ -9,9 +9,9 @@ use super::inbox::{Bookmark, Key};
 use super::logs::{CAPACITY_BYTES, History};
 use super::wire::{Address, Body, LOGS_PORT, Position};
 use super::{PublishGuard, lock, port, with_logs};
+use crate::child::codec::{self, Encoding};
+use crate::child::context::Context;
 use crate::child::{Child, ChildError};
-use crate::codec::{self, Encoding};
-use crate::context::Context;
 
 /// The most bytes of unread events that move with one child.
 const MAX_UNREAD_BYTES: usize = 4 * CAPACITY_BYTES;

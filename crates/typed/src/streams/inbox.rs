@@ -16,11 +16,12 @@ use serde::{Deserialize, Serialize};
 use super::follow::{Cursor, Follower, Input, InstanceFollower, Output};
 use super::logs::{CAPACITY, CAPACITY_BYTES};
 use super::{Publisher, Update, feed, lock};
+use crate::child::codec;
 use crate::instance::background::Event;
 use crate::instance::belongings::{HUB_TIMEOUT, await_hub, count_lost, find_hub};
 use crate::instance::sources::{Source, TaskKey};
-use crate::witness::{Narrator, Topic};
-use crate::{Child, ChildRef, Context, Hub, codec};
+use crate::observe::witness::{Narrator, Topic};
+use crate::{Child, ChildRef, Context, Hub};
 
 /// Identifies a publisher.
 pub(crate) type Key = (HubId, ChildId);

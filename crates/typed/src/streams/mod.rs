@@ -51,7 +51,7 @@ pub use self::reply::{ReplyStream, StreamError, Streamed};
 pub use self::subscription::{Subscription, Update};
 use self::wire::{Body, LOGS_PORT};
 pub use self::wire::{MAX_EVENT, Position};
-use crate::resources::Resources;
+use crate::child::resources::Resources;
 use crate::shared::Hub;
 
 fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 
 use super::lock;
 use super::wire::{Address, Body, Datagram, LOGS_PORT};
-use crate::codec;
+use crate::child::codec;
 use crate::shared::{Command, Hub};
 
 #[derive(Debug)]

@@ -8,8 +8,8 @@ use serde::de::DeserializeOwned;
 use super::wire::{MAX_EVENT, Position, Topic};
 use super::with_logs;
 use crate::child::Child;
-use crate::codec::{self, CodecError};
-use crate::context::Context;
+use crate::child::codec::{self, CodecError};
+use crate::child::context::Context;
 use crate::layer::Layer;
 use crate::shared::Hub;
 

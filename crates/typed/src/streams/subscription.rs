@@ -21,10 +21,10 @@ use super::observer::{Observer, Seen};
 use super::replay::{EventId, Replay, Verdict};
 use super::ring::{Chunk, Event, Reader};
 use super::wire::{Position, Topic};
-use crate::codec::{self, CodecError};
-use crate::error::{CallError, Closed};
+use crate::child::codec::{self, CodecError};
 use crate::layer::{Layer, Task};
 use crate::shared::Hub;
+use crate::shared::error::{CallError, Closed};
 
 /// An item of a [`Subscription`].
 #[derive(Debug, PartialEq, Eq)]

@@ -13,8 +13,8 @@ use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::{Node, Time};
 
 use super::{Children, HubInstances, Instance};
-use crate::checkup::InstanceCheckup;
 use crate::layer::{Layer, Symptom};
+use crate::observe::checkup::InstanceCheckup;
 
 /// The shortest interval between two inspections. An idle node inspects once a second.
 const PERIOD: Duration = Duration::from_millis(500);

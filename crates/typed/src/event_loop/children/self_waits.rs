@@ -8,11 +8,11 @@ use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::Target;
 
 use super::{Children, HubInstances};
-use crate::error::{CallError, SelfWait};
 use crate::event_loop::{Driver, LOG};
 use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::Envelope;
 use crate::shared::Awaited;
+use crate::shared::error::{CallError, SelfWait};
 
 impl Driver {
     /// The error for a callback that holds up what it awaits. The log has it too, once for each kind, because some

@@ -13,7 +13,7 @@ use process_hub_core::saved::SavedState;
 use tokio::sync::mpsc;
 
 use crate::event_loop::inbox::Inbox;
-use crate::log_backoff::Trouble;
+use crate::observe::log_backoff::Trouble;
 use crate::runtime::AnyRuntime;
 use crate::saved::{SavedStateStore, StateWrite, Store, WriteResult};
 

@@ -10,9 +10,9 @@ use process_hub_core::driver::Request;
 use process_hub_core::id::HubId;
 use process_hub_core::saved::SavedPart;
 
-use crate::error::SaveError;
 use crate::event_loop::disk::saving::Answer;
 use crate::event_loop::{Caller, Driver};
+use crate::shared::error::SaveError;
 
 const LOG: &str = "process_hub::driver::restoring";
 

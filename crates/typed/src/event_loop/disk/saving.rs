@@ -10,9 +10,9 @@ use process_hub_core::saved::{SavedPart, Saving};
 use process_hub_core::{Hub, Node, Time};
 use tokio::sync::oneshot;
 
-use crate::error::SaveError;
 use crate::runtime::AnyRuntime;
 use crate::saved::{Outcome, Store};
+use crate::shared::error::SaveError;
 
 const LOG: &str = "process_hub::driver::saving";
 

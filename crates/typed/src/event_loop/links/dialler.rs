@@ -7,9 +7,9 @@ use std::time::SystemTime;
 use process_hub_core::id::Addr;
 use tracing::Instrument;
 
+use crate::links;
+use crate::links::transport::Transport;
 use crate::runtime::Runtime;
-use crate::session;
-use crate::transport::Transport;
 
 /// Opens links, and describes their credentials. Hides the runtime and transport types from the driver.
 pub(crate) trait Dial: Send {
@@ -23,7 +23,7 @@ pub(crate) trait Dial: Send {
 }
 
 pub(crate) struct Dialler<R, T> {
-    pub(crate) links: Arc<session::Links<R, T>>,
+    pub(crate) links: Arc<links::Links<R, T>>,
     pub(crate) span: tracing::Span,
 }
 
@@ -31,7 +31,7 @@ impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {
     fn dial(&self, addr: Addr) {
         self.links
             .runtime
-            .spawn(session::dial(self.links.clone(), addr).instrument(self.span.clone()));
+            .spawn(links::dial(self.links.clone(), addr).instrument(self.span.clone()));
     }
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>> {

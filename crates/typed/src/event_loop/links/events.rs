@@ -5,7 +5,7 @@ use process_hub_core::id::Member;
 use process_hub_core::{DialFailure, Lane, Time};
 
 use crate::event_loop::{Driver, LIVENESS_PERIOD};
-use crate::session::{Dialled, Opened, SessionEvent};
+use crate::links::{Dialled, Opened, SessionEvent};
 
 const LOG: &str = "process_hub::driver::link_events";
 

@@ -1,6 +1,6 @@
 //! The loop's ends of the links to other nodes.
 //!
-//! Nothing here reads or writes a socket. The tasks that dial, accept and serve a link belong in [`crate::session`].
+//! Nothing here reads or writes a socket. The tasks that dial, accept and serve a link belong in [`crate::links`].
 //! The core decides which link to keep, and whether a peer is down.
 //!
 //! | file | job |

@@ -7,8 +7,8 @@ use process_hub_core::driver::Packet;
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::links::{LinkId, OpenLink, Pushed, Table};
 
-use crate::session::outbox::Outbox;
-use crate::session::urgent::Urgent;
+use crate::links::outbox::Outbox;
+use crate::links::urgent::Urgent;
 
 /// A link is flushed after this many messages, without waiting for the end of the driver's turn. Otherwise all calls
 /// would travel as one batch, and the two nodes would alternate instead of working in parallel.

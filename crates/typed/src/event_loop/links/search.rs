@@ -4,8 +4,8 @@ use process_hub_core::Time;
 use process_hub_core::driver::{Input, SearchEvent};
 use process_hub_core::id::Addr;
 
-use crate::error::NodeFailure;
 use crate::event_loop::Driver;
+use crate::shared::error::NodeFailure;
 
 const LOG: &str = "process_hub::driver::name_conflict";
 

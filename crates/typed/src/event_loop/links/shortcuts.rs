@@ -12,8 +12,8 @@ use process_hub_core::driver::{Input, Packet};
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, RequestId};
 use process_hub_core::shortcut::{Concern, PERIOD, Traffic};
 
-use crate::direct::remote::SharedShortcut;
 use crate::event_loop::{Caller, Driver};
+use crate::instance::direct::remote::SharedShortcut;
 use crate::shared::Hub;
 
 /// A hub and a peer.

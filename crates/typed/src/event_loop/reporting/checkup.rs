@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use process_hub_core::{Hub, Time};
 
-use crate::checkup::{Checkup, HubCheckup};
 use crate::event_loop::Driver;
+use crate::observe::checkup::{Checkup, HubCheckup};
 
 impl Driver {
     /// Runs the health checks that are due.

@@ -12,8 +12,8 @@ use process_hub_core::{Hub, MemberState, Time};
 
 use crate::event_loop::Driver;
 use crate::event_loop::disk::saving::SaveStats;
-use crate::stats::METRICS;
-use crate::timing::label;
+use crate::observe::stats::METRICS;
+use crate::observe::timing::label;
 
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
 /// A recorder may filter by this target, so it does not follow the module's path.

@@ -8,7 +8,7 @@ use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::{Mismatch, NotTaking, Time};
 
 use crate::event_loop::Driver;
-use crate::log_backoff::Trouble;
+use crate::observe::log_backoff::Trouble;
 
 const LOG: &str = "process_hub::driver::mismatches";
 

@@ -10,7 +10,7 @@ use process_hub_core::id::HubId;
 use process_hub_core::{Hub, LastCopies, Lock, NotReady, Phase, Time};
 
 use crate::event_loop::Driver;
-use crate::log_backoff::Trouble;
+use crate::observe::log_backoff::Trouble;
 
 const LOG: &str = "process_hub::driver::quorum";
 

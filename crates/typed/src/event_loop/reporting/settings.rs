@@ -13,7 +13,7 @@ use process_hub_core::{Difference, Hub, Time};
 use smol_str::SmolStr;
 
 use crate::event_loop::Driver;
-use crate::log_backoff::Trouble;
+use crate::observe::log_backoff::Trouble;
 
 const LOG: &str = "process_hub::driver::settings";
 

@@ -9,11 +9,11 @@ use process_hub_core::driver::Queued;
 use process_hub_core::{ExitReason, StateUse, StopReason, Time};
 use serde::{Deserialize, Serialize};
 
+use crate::child::codec;
+use crate::child::context::Context;
+use crate::child::state::State;
 use crate::child::{Child, ChildError};
-use crate::codec;
-use crate::context::Context;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
-use crate::state::State;
 use crate::testing::{DriverlessHub, TestRuntime, token};
 
 /// Sums its messages. Its `Behaviour` selects how it behaves in a handover.

@@ -13,11 +13,13 @@ use smol_str::SmolStr;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::named::{NamedTimers, Sends, Trail};
+use crate::child::codec;
+use crate::child::moment;
+use crate::child::unread;
 use crate::child::{Child, ChildError};
 use crate::instance::background::Event;
-use crate::unread;
-use crate::witness::Topic;
-use crate::{Context, State, codec, moment};
+use crate::observe::witness::Topic;
+use crate::{Context, State};
 
 const MAX_TRAIL: usize = 8;
 

@@ -8,9 +8,10 @@ use process_hub_core::driver::Held;
 use smol_str::SmolStr;
 
 use super::{MIN_PERIOD, TimerKind, Timers, to_next_tick};
+use crate::child::codec;
 use crate::instance::background::Event;
-use crate::witness::Topic;
-use crate::{Child, ChildError, Context, codec};
+use crate::observe::witness::Topic;
+use crate::{Child, ChildError, Context};
 
 /// The clocks of the nodes that a timer has passed, oldest first: the id of each, and the due time in its microseconds.
 pub(super) type Trail = Vec<(u64, u64)>;

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use process_hub_core::Time;
 
 use super::{PEER_SILENCE_TIMEOUT, StreamError};
-use crate::codec::CodecError;
+use crate::child::codec::CodecError;
 use crate::streams::follow::REFETCH_PERIOD;
 use crate::streams::wire::{Address, Body, Part};
 

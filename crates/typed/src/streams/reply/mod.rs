@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::receive::ReplyStream;
 use super::wire::Address;
-use crate::codec::CodecError;
-use crate::error::Closed;
+use crate::child::codec::CodecError;
+use crate::shared::error::Closed;
 
 const PEER_SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 

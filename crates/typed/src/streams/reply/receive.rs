@@ -14,12 +14,12 @@ use tokio::sync::mpsc;
 
 use super::machine::Receiver;
 use super::{StreamError, Streamed};
-use crate::codec;
-use crate::error::Closed;
+use crate::child::codec;
+use crate::runtime::wait::unless;
 use crate::shared::Hub;
+use crate::shared::error::Closed;
 use crate::streams::port::{Mail, Port};
 use crate::streams::wire::{Address, Body};
-use crate::wait::unless;
 
 /// An input for the caller's stream: the next batch of items, or the end of the stream.
 enum Received {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::id::ChildId;
 
-use crate::view::{ReadView, SHARDS};
+use crate::shared::view::{ReadView, SHARDS};
 
 /// The number of steps into which a scan of all children is split, so that no step delays the driver, even with a
 /// million children.

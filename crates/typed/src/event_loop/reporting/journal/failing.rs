@@ -7,7 +7,7 @@ use process_hub_core::id::{ChildId, HubId, NodeId};
 use process_hub_core::{Hub, Time};
 
 use super::seconds;
-use crate::log_backoff::Trouble;
+use crate::observe::log_backoff::Trouble;
 
 const LOG: &str = "process_hub::driver::journal::failing";
 

@@ -26,7 +26,7 @@ use crate::event_loop::reporting::journal::duplicates::Duplicates;
 use crate::event_loop::reporting::journal::failing::FailingChildren;
 use crate::event_loop::reporting::journal::moving::MoveBatch;
 use crate::event_loop::reporting::journal::stalls::Stalls;
-use crate::log_backoff::Trouble;
+use crate::observe::log_backoff::Trouble;
 use crate::shared::HubShared;
 
 const LOG: &str = "process_hub::driver::journal";

@@ -7,7 +7,7 @@ use process_hub_core::Time;
 use process_hub_core::driver::SearchEvent;
 
 use super::seconds;
-use crate::log_backoff::Trouble;
+use crate::observe::log_backoff::Trouble;
 
 const LOG: &str = "process_hub::driver::journal::stalls";
 

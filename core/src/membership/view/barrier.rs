@@ -1,0 +1,170 @@
+//! Drops members that do not mark a view in time (rule V4 in `docs/internals/placement.md`).
+//!
+//! A mark that was sent in time may be stuck behind a backlog, and so may the messages that announce the view. So at
+//! the timeout this node sends a probe through its stream. A member's acknowledgement of the probe arrives after all
+//! its earlier messages: if no mark was among them, the member is late. Until the acknowledgement arrives, the member
+//! stays in the view as long as its link makes progress.
+//!
+//! Busy members notice a loss at very different times, and so mark the same view far apart. Dropping some would give
+//! each node another view, and more load. So a large hub stretches the timeout while most members answer slowly.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::config::HubConfig;
+use crate::id::NodeId;
+use crate::links::body_weight;
+use crate::membership::peers::Peers;
+use crate::membership::peers::peer::Peer;
+use crate::membership::settings::Settings;
+use crate::membership::view::View;
+use crate::step::outbox::Outbox;
+use crate::time::{Time, earlier};
+use crate::wire::protocol::{HubMessage, Phase};
+
+/// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
+/// `barrier_timeout`.
+const MAX_TIMEOUTS: u32 = 120;
+
+/// Each such time in the members' median round trip adds one `barrier_timeout`.
+const LAG_PER_EXTRA_TIMEOUT: Duration = Duration::from_millis(200);
+/// The most timeouts that slow members add. Membership stretches its timeouts as far.
+const MAX_EXTRA_TIMEOUTS: u32 = 7;
+
+/// Any message of at least this many bytes counts as progress by its sender, whose mark may be queued behind the
+/// message.
+const LARGE_MESSAGE_BYTES: usize = 16 << 10;
+
+/// The factor by which a hold of marks may stretch `barrier_timeout`, while the median round trip is `lag`. A quarter of
+/// the result stays below one plain timeout, because the load, and with it the other members' stretch, may end during
+/// the hold.
+pub(super) fn hold_stretch(lag: Duration) -> u32 {
+    let extra = u32::try_from(lag.as_micros() / LAG_PER_EXTRA_TIMEOUT.as_micros()).unwrap_or(u32::MAX);
+    1 + extra.min(2)
+}
+
+/// Whether a message counts as progress by its sender. Large messages, handovers and the messages of children are not
+/// part of the sender's stream of updates, but share the link with that stream and can delay it.
+pub(crate) fn is_progress(body: &HubMessage) -> bool {
+    // Small ones count too. They may be many, or answer data that is queued ahead of this node's updates.
+    matches!(body, HubMessage::Handover { .. } | HubMessage::CallReply { .. } | HubMessage::CallReport(_))
+        || body.as_call().is_some()
+        || body_weight(body) >= LARGE_MESSAGE_BYTES
+}
+
+/// The state of the wait for all members to mark the installed view.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Barrier {
+    /// When this node next checks the members that have not announced that they installed the view.
+    pub(super) deadline: Time,
+    /// How many timeouts were added for slow members.
+    extra_timeouts: u32,
+    probe: Option<Probe>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Probe {
+    /// The operation number of the probe, which the members acknowledge.
+    op: u64,
+    /// The members that had not marked the view at the timeout. Only they can be late: a member that has marked this
+    /// view and then moves on to the next view is not.
+    awaited: BTreeSet<NodeId>,
+    /// The time after which a member's progress no longer keeps it in the view.
+    until: Time,
+}
+
+impl Barrier {
+    pub(super) fn until(deadline: Time) -> Self {
+        Self { deadline, extra_timeouts: 0, probe: None }
+    }
+}
+
+/// The members whose marks are overdue, but may be in transit.
+pub(crate) struct OverdueMarks {
+    awaited: BTreeSet<NodeId>,
+    deadline: Time,
+    probe: Option<Probe>,
+}
+
+/// The time until which a member that has not announced the view stays in it without further progress; `None` if
+/// the member is already late.
+fn grace_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
+    let until = peer.channel.barrier_progress_at() + config.barrier_timeout;
+    let Some(probe) = probe else { return Some(until) };
+    (peer.acked_op() < probe.op).then_some(until.min(probe.until))
+}
+
+impl View {
+    /// Waits another timeout for the marks if the members are slow. Returns whether it does.
+    pub(crate) fn stretch_barrier(&mut self, now: Time, config: &HubConfig, peers: &Peers) -> bool {
+        let Barrier { deadline, extra_timeouts, probe } = &mut self.barrier;
+        let is_slow = peers.common_lag(config, now) >= LAG_PER_EXTRA_TIMEOUT * (*extra_timeouts + 1);
+        let stretches = is_slow && probe.is_none() && *extra_timeouts < MAX_EXTRA_TIMEOUTS;
+        if stretches {
+            *deadline = now + config.barrier_timeout;
+            *extra_timeouts += 1;
+        }
+
+        stretches
+    }
+
+    /// Divides the members that have not marked the view in time into those to drop and those to wait for.
+    pub(crate) fn split_late_members(
+        &mut self,
+        now: Time,
+        config: &HubConfig,
+        peers: &Peers,
+        settings: &Settings,
+        next_round: Time,
+    ) -> (Vec<NodeId>, Option<OverdueMarks>) {
+        let probe = core::mem::replace(&mut self.barrier, Barrier::until(next_round)).probe;
+        let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
+        let mut late = Vec::new();
+        let mut awaited = BTreeSet::new();
+        let mut next = None;
+        for node in self.awaited_members(peers, settings).filter(is_due).cloned() {
+            let until = peers.get(&node).and_then(|peer| grace_until(config, peer, probe.as_ref()));
+            if until.is_some_and(|until| until > now) {
+                next = earlier(next, until);
+                awaited.insert(node);
+            } else {
+                late.push(node);
+            }
+        }
+
+        (late, next.map(|deadline| OverdueMarks { awaited, deadline, probe }))
+    }
+
+    /// Waits longer for these members. The first time, broadcasts the probe.
+    pub(crate) fn await_overdue_marks(
+        &mut self,
+        now: Time,
+        config: &HubConfig,
+        phase: Phase,
+        outbox: &mut Outbox,
+        OverdueMarks { awaited, deadline, probe }: OverdueMarks,
+    ) {
+        let send = || (outbox.probe(phase), now + config.barrier_timeout * MAX_TIMEOUTS);
+        let (op, until) = probe.map_or_else(send, |probe| (probe.op, probe.until));
+        self.barrier = Barrier { deadline, extra_timeouts: 0, probe: Some(Probe { op, awaited, until }) };
+    }
+
+    /// Whether a member's next acknowledgement counts as progress. It does until the member has received the probe.
+    pub(crate) fn is_probe_ahead_of(&self, peer: &Peer) -> bool {
+        let Some(probe) = &self.barrier.probe else { return true };
+        peer.channel.outbound().is_some_and(|out| out.received_op() < probe.op)
+    }
+
+    /// Moves the next check for late members to now, if `node` is awaited and has acknowledged the probe.
+    pub(crate) fn check_probe(&mut self, node: &NodeId, acked_op: u64) {
+        let Barrier { deadline, probe, .. } = &mut self.barrier;
+        // An acknowledgement from before the probe does not show that the mark is missing.
+        if probe
+            .as_ref()
+            .is_some_and(|probe| probe.op <= acked_op && probe.awaited.contains(node))
+        {
+            *deadline = Time::ZERO;
+        }
+    }
+}

@@ -1,0 +1,429 @@
+//! A kind whose successors have failed on this node, or are slow.
+//!
+//! | event | the node then refuses |
+//! |---|---|
+//! | a child fails for the first time, or is slow | the whole kind |
+//! | another child serves | only the failed children |
+//! | a failed child serves | nothing, since the cause is over |
+//! | a failed child starts without a predecessor | the same as before, except for that child |
+//!
+//! Meanwhile one child at a time tries again. The first is an untried child, which tells a bad state from a bad node.
+//! After that the failed children take turns, so that the others stay untouched.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::ops::Bound;
+use core::time::Duration;
+
+use smol_str::{SmolStr, format_smolstr};
+
+use super::successors::{SLOW_CALLBACK, Successors};
+use super::{Facts, RefusedState};
+use crate::NotReady;
+use crate::id::{ChildId, Kind};
+use crate::registry::{Dot, Key, RangeStart, Record, Row};
+use crate::site::Site;
+use crate::time::Time;
+use crate::wire::protocol::{Phase, Refusal, RowState};
+
+/// The pause before the next try. It doubles with each failed try.
+const MIN_PAUSE: Duration = Duration::from_millis(250);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// The longest pause while a member leaves, whose children have no other time.
+const MAX_PAUSE_IN_A_LEAVE: Duration = Duration::from_secs(1);
+/// How long a try waits for its child to begin moving. The child may defer its move.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A new node is not ready while this many children of one kind have failed, even if others serve.
+pub(super) const FAILURES_OF_A_KIND: usize = 2;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Trouble {
+    gate: Gate,
+    /// The latest error.
+    reason: SmolStr,
+    /// The failed children that are still due here.
+    failures: BTreeMap<Key, Failure>,
+    /// The failures whose children have changed since the last review.
+    changed: BTreeSet<Key>,
+    retry: Retry,
+    pause: Duration,
+    /// The child of the last try.
+    last_tried: Option<Key>,
+    /// Where the next search for an untried child begins.
+    search_from: RangeStart,
+}
+
+/// Whether the children that have not failed may come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Gate {
+    Open,
+    /// No untried child has failed since the gate was closed.
+    NewlyClosed,
+    Closed,
+    /// More children have failed than a refusal can name, so only the success of a failed child opens the gate.
+    Overflowed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Retry {
+    Paused {
+        until: Time,
+    },
+    /// The node searches its registry for an untried child, in slices.
+    Searching,
+    /// The refusal leaves this child out.
+    Open {
+        key: Key,
+        review_at: Time,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Failure {
+    start: Dot,
+    at: FailedIn,
+    reason: SmolStr,
+}
+
+/// How far a successor had come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) enum FailedIn {
+    Start,
+    LaterCallback,
+}
+
+impl FailedIn {
+    fn verdict(self) -> NotReady {
+        match self {
+            Self::Start => NotReady::CannotStart,
+            Self::LaterCallback => NotReady::UndecodableStates,
+        }
+    }
+}
+
+/// The result of one slice of a search.
+enum Search {
+    Found(Key),
+    Unfinished,
+    Exhausted,
+}
+
+impl Trouble {
+    pub(super) fn new(now: Time) -> Self {
+        Self {
+            gate: Gate::Open,
+            reason: SmolStr::default(),
+            failures: BTreeMap::new(),
+            changed: BTreeSet::new(),
+            retry: Retry::Paused { until: now + MIN_PAUSE },
+            pause: MIN_PAUSE,
+            last_tried: None,
+            search_from: RangeStart::Hash(0),
+        }
+    }
+
+    pub(super) fn failure_count(&self) -> usize {
+        self.failures.len()
+    }
+
+    pub(super) fn has_failed(&self, key: &Key) -> bool {
+        self.failures.contains_key(key)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.gate != Gate::Open
+    }
+
+    /// The failure to show to operators.
+    pub(super) fn example<'a>(&'a self, kind: &'a Kind) -> Option<RefusedState<'a>> {
+        let (key, failure) = self.failures.iter().max_by_key(|(_, failure)| failure.at)?;
+        Some(RefusedState { kind, id: &key.id, reason: &failure.reason, verdict: failure.at.verdict() })
+    }
+
+    pub(super) fn refusal(&self, kind: &Kind) -> Option<Refusal> {
+        if !self.is_closed() && self.failures.is_empty() {
+            return None;
+        }
+
+        let mut children: Vec<ChildId> = self.failures.keys().map(|key| key.id.clone()).collect();
+        children.sort_unstable();
+        Some(Refusal {
+            kind: kind.clone(),
+            reason: self.reason.clone(),
+            children,
+            is_whole: self.is_closed(),
+            is_last_resort: false,
+            retried: self.retried().map(|key| key.id.clone()),
+        })
+    }
+
+    fn retried(&self) -> Option<&Key> {
+        match &self.retry {
+            Retry::Open { key, .. } => Some(key),
+            Retry::Paused { .. } | Retry::Searching => None,
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        match self.retry {
+            _ if !self.changed.is_empty() => Some(Time::ZERO),
+            Retry::Searching => Some(Time::ZERO),
+            Retry::Paused { until: at } | Retry::Open { review_at: at, .. } => Some(at),
+        }
+    }
+
+    /// Returns whether the change needs a review.
+    pub(super) fn child_changed(&mut self, key: &Key) -> bool {
+        if self.has_failed(key) {
+            self.changed.insert(key.clone());
+        }
+        self.has_failed(key) || self.retried() == Some(key)
+    }
+
+    pub(super) fn record_failure(
+        &mut self,
+        now: Time,
+        key: Key,
+        start: Dot,
+        at: FailedIn,
+        reason: SmolStr,
+        has_room: bool,
+    ) {
+        self.reason = reason.clone();
+        let is_known = self.has_failed(&key);
+        // A known bad state must not close the gate again with each of its tries.
+        if !is_known {
+            self.close(now);
+        }
+
+        if self.retried() == Some(&key) {
+            self.back_off(now);
+            // Only a verdict uses up the untried child's turn.
+            if !is_known && self.gate == Gate::NewlyClosed {
+                self.gate = Gate::Closed;
+            }
+        }
+
+        // The failures of other kinds must not hide those that decide on this kind.
+        if is_known || has_room || self.failures.len() < FAILURES_OF_A_KIND {
+            self.failures.insert(key, Failure { start, at, reason });
+        } else {
+            self.gate = Gate::Overflowed;
+        }
+    }
+
+    pub(super) fn record_slowness(&mut self, now: Time, key: &Key) {
+        if self.failures.is_empty() {
+            self.reason = format_smolstr!("a callback of `{}` has taken over {SLOW_CALLBACK:?}", key.id);
+        }
+        if !self.has_failed(key) {
+            self.close(now);
+        }
+    }
+
+    fn close(&mut self, now: Time) {
+        if self.gate == Gate::Open {
+            self.gate = Gate::NewlyClosed;
+            self.search_from = RangeStart::Hash(0);
+            self.retry_by(now + MIN_PAUSE);
+        }
+    }
+
+    pub(super) fn record_success(&mut self, now: Time, key: &Key) {
+        if self.retried() == Some(key) {
+            self.retry = Retry::Paused { until: now };
+        }
+
+        if self.has_failed(key) {
+            // The others have probably failed for the same cause. A child that fails again returns to the list.
+            self.failures.clear();
+            self.gate = Gate::Open;
+        } else if matches!(self.gate, Gate::NewlyClosed | Gate::Closed) {
+            self.gate = Gate::Open;
+            self.retry_by(now);
+        }
+    }
+
+    /// Forgets a failed child that runs here without a trial. The cause may be over, so another child tries at once.
+    pub(super) fn forget_failure(&mut self, now: Time, key: &Key) {
+        if self.failures.remove(key).is_some() {
+            self.retry_by(now);
+        }
+    }
+
+    /// Begins the pauses again, and ends the present one at `at` or earlier.
+    fn retry_by(&mut self, at: Time) {
+        self.pause = MIN_PAUSE;
+        if let Retry::Paused { until } = &mut self.retry {
+            *until = at.min(*until);
+        }
+    }
+
+    pub(super) fn review(&mut self, facts: Facts<'_>, successors: &Successors, kind: &Kind, has_new_view: bool) {
+        if has_new_view {
+            // The view may make other children due, or none.
+            self.changed = self.failures.keys().cloned().collect();
+            self.retry_by(facts.now + MIN_PAUSE);
+        }
+
+        self.forget_failures(facts);
+        self.advance_retry(facts, successors, kind);
+        if is_any_member_leaving(facts.site)
+            && let Retry::Paused { until } = &mut self.retry
+        {
+            *until = (facts.now + MAX_PAUSE_IN_A_LEAVE).min(*until);
+        }
+    }
+
+    /// Reviews a slice of the changed failures, and forgets those whose children will not come here anyway.
+    fn forget_failures(&mut self, Facts { site, placement, .. }: Facts<'_>) {
+        for _ in 0..site.config().children_per_slice() {
+            let Some(key) = self.changed.pop_first() else { return };
+            let start = site.registry.winner(&key).map(|start| start.dot);
+            let is_same_start = self.failures.get(&key).is_some_and(|failure| Some(failure.start) == start);
+
+            // The next complete view reviews all failures again.
+            let may_be_due = !site.view.is_complete() || site.may_come_here(&key);
+            // The report of unreadable arguments lasts, so no try could ever end this failure.
+            let may_try_again = placement.can_read(site, &site.me.node, &key);
+            if !(is_same_start && may_be_due && may_try_again) {
+                self.failures.remove(&key);
+            }
+        }
+    }
+
+    fn advance_retry(&mut self, facts: Facts<'_>, successors: &Successors, kind: &Kind) {
+        let Facts { now, site, .. } = facts;
+        match &mut self.retry {
+            Retry::Paused { until } if now < *until => return,
+            // The next try must see where the children go without this one.
+            Retry::Open { key, .. } if !site.may_come_here(key) => return self.retry = Retry::Paused { until: now },
+            // A child that had not served before brings no state and no verdict.
+            Retry::Open { key, .. } if serves_without_trial(site, successors, key) => {
+                return self.retry = Retry::Paused { until: now };
+            }
+            Retry::Open { review_at, .. } if now < *review_at => return,
+            Retry::Open { key, review_at } if holds_try(facts, successors, key) => {
+                *review_at = now + RETRY_TIMEOUT;
+                return;
+            }
+            // A successor that has started keeps its place, so its move can still succeed.
+            Retry::Open { .. } => return self.back_off(now),
+            Retry::Paused { .. } | Retry::Searching => {}
+        }
+
+        let search = if self.wants_untried_child(site) {
+            self.search(facts, kind)
+        } else {
+            Search::Exhausted
+        };
+        let next = match search {
+            Search::Unfinished => return self.retry = Retry::Searching,
+            Search::Found(key) => Some(key),
+            Search::Exhausted => self.next_failed_child(facts),
+        };
+
+        let Some(key) = next else { return self.back_off(now) };
+        self.last_tried = Some(key.clone());
+        self.retry = Retry::Open { key, review_at: now + RETRY_TIMEOUT };
+    }
+
+    fn back_off(&mut self, now: Time) {
+        self.pause = (self.pause * 2).min(MAX_PAUSE);
+        self.retry = Retry::Paused { until: now + self.pause };
+    }
+
+    fn wants_untried_child(&self, site: &Site) -> bool {
+        match self.gate {
+            Gate::Open => false,
+            Gate::NewlyClosed => true,
+            // A leaver's children must move in any case, and bad states must not cost the good ones.
+            Gate::Closed | Gate::Overflowed => self.failures.is_empty() || is_any_member_leaving(site),
+        }
+    }
+
+    /// Searches the next slice of the registry for an untried child.
+    fn search(&mut self, Facts { site, placement, .. }: Facts<'_>, kind: &Kind) -> Search {
+        let most = site.config().rechecks_per_step();
+        let from = core::mem::replace(&mut self.search_from, RangeStart::Hash(0));
+        let only_leavers = self.gate != Gate::NewlyClosed && !self.failures.is_empty();
+        let is_holder = |row: &Row| !only_leavers || site.view.is_leaving(site.registry.node_of(row));
+
+        let may_try = |key: &Key, record: &Record| {
+            let is_untried = record.winner().is_some_and(|start| start.spec.kind == *kind)
+                && record.own_row().is_none()
+                && !self.has_failed(key);
+            is_untried && record.peer_rows(&site.registry).any(is_holder) && placement.would_come_here(site, key)
+        };
+
+        // A child that has stopped already can come at once, while one that serves may be busy for the whole try.
+        let beginning = RangeStart::Hash(0);
+        let around = site
+            .registry
+            .range(&from, u64::MAX)
+            .chain(site.registry.range(&beginning, u64::MAX));
+        let has_stopped = |(key, record): &(&Key, &Record)| {
+            record.peer_rows(&site.registry).any(|row| row.state == RowState::Kept) && may_try(key, record)
+        };
+        if let Some((key, _)) = around.take(most).find(has_stopped) {
+            self.search_from = from.clone();
+            return Search::Found(key.clone());
+        }
+
+        for (at, (key, record)) in site.registry.range(&from, u64::MAX).take(most).enumerate() {
+            if may_try(key, record) {
+                self.search_from = RangeStart::After(key.clone());
+                return Search::Found(key.clone());
+            }
+
+            if at + 1 == most {
+                self.search_from = RangeStart::After(key.clone());
+                return Search::Unfinished;
+            }
+        }
+
+        Search::Exhausted
+    }
+
+    fn next_failed_child(&self, Facts { site, placement, .. }: Facts<'_>) -> Option<Key> {
+        let last = self.last_tried.as_ref().map_or(Bound::Unbounded, Bound::Excluded);
+        let later = self.failures.range::<Key, _>((last, Bound::Unbounded));
+        let children = later.chain(&self.failures).map(|(key, _)| key);
+
+        // A start that hangs on the stand-in must give way in the end.
+        let has_waited = self.pause == MAX_PAUSE && !is_any_member_leaving(site);
+        children
+            .filter(|key| site.may_come_here(key))
+            .find(|key| has_waited || !placement.moves_to_stand_in(site, key))
+            .cloned()
+    }
+}
+
+fn serves_without_trial(site: &Site, successors: &Successors, key: &Key) -> bool {
+    let row = site.registry.own_row(key);
+    row.is_some_and(|row| row.state == RowState::Running && !successors.contains(row.sequence))
+}
+
+fn is_any_member_leaving(site: &Site) -> bool {
+    site.view.members().values().any(|seat| seat.phase == Phase::Leaving)
+}
+
+/// Whether a try that has had its time must stay open.
+fn holds_try(Facts { site, migrations, .. }: Facts<'_>, successors: &Successors, key: &Key) -> bool {
+    match site.registry.own_row(key) {
+        // A second try would probably hang too. But a leaver's children have no other chance.
+        Some(row) => {
+            let is_at_work = successors.runs_callback(row.sequence) || migrations.has_transfer(row.sequence);
+            is_at_work && !is_any_member_leaving(site)
+        }
+        // The child would go back without its try.
+        None => has_ceased_to_serve(site, key),
+    }
+}
+
+/// Whether the child's predecessor has given its state for a cold swap, or is ending.
+pub(super) fn has_ceased_to_serve(site: &Site, key: &Key) -> bool {
+    let has_ceased = |row: &Row| matches!(row.state, RowState::Stopping | RowState::Kept);
+    site.registry.peer_rows(key).any(has_ceased)
+}

@@ -1,0 +1,24 @@
+//! The facts from which both procedures decide.
+
+use alloc::vec::Vec;
+
+use crate::id::HubId;
+use crate::membership::peers::takeover::LastCopies;
+
+/// The node's condition in the hubs that it is to leave.
+#[derive(Clone, Debug, Default)]
+pub struct Situation {
+    /// The children that no other node would take.
+    pub last_copies: Vec<LastCopies>,
+    /// The hubs whose quorums need the node.
+    pub needed_by: Vec<HubId>,
+    /// Whether the node has begun to move its children away in all those hubs.
+    pub has_begun: bool,
+}
+
+impl Situation {
+    /// Whether a leave would lose no child although other nodes stay.
+    pub(super) fn has_taker(&self) -> bool {
+        self.last_copies.is_empty()
+    }
+}

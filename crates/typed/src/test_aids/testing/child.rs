@@ -1,0 +1,381 @@
+//! Takes the driver's place for the instances of one child.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+use process_hub_core::driver::{Belongings, ChildEvent};
+use process_hub_core::{CallKey, ExitReason, StateUse, StopReason, Time};
+use tokio::sync::{mpsc, oneshot};
+
+use super::executor::Executor;
+use super::{FakeChildren, node_without_driver, or_panic, token};
+use crate::child::codec;
+use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
+use crate::instance::{Job, run_observed};
+use crate::shared::{ChildReport, Command, Report};
+use crate::{
+    Child, ChildError, ChildSpec, Context, Hub, HubBuilder, HubConfig, HubId, Role, Runtime, SelfSender, SpecExt,
+    StartCause, State,
+};
+
+/// How much virtual time a method waits for the child.
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// One ordinary child, without a cluster, on a virtual clock that begins on 1 January 2030. Use it in a plain `#[test]`.
+///
+/// The child runs in the same task as on a node, and its arguments, messages, replies and states are encoded. Each method
+/// returns when the child and its tasks wait. Time passes in [`TestChild::advance`], and while a method waits for the
+/// child's answer. Only [`FakeChildren`] can be called. Requests to the hub fail, and no hub removes an idle child.
+///
+/// # Panics
+/// Each method panics if a value cannot be encoded, or if the child does not answer within a virtual minute.
+#[cfg_attr(not(doctest), doc = include_str!("../../examples/test_child.md"))]
+pub struct TestChild<C: Child> {
+    host: Host,
+    instance: Instance<C>,
+    #[cfg(feature = "streams")]
+    published: mpsc::UnboundedReceiver<bytes::Bytes>,
+}
+
+struct Instance<C: Child> {
+    sequence: u64,
+    mailbox: Arc<Mailbox>,
+    sender: SelfSender<C>,
+}
+
+struct Host {
+    executor: Executor,
+    hub: Hub,
+    spec: Arc<ChildSpec>,
+    reports: mpsc::UnboundedReceiver<ChildReport>,
+    /// The answer to the one open request.
+    answer: Option<ChildEvent>,
+    /// The belongings of the last snapshot.
+    belongings: Option<Box<Belongings>>,
+    exits: BTreeMap<u64, ExitReason>,
+    /// Numbers the instances and their tokens.
+    count: u64,
+}
+
+impl<C: Child> TestChild<C> {
+    /// Starts the child, and panics if the start fails.
+    #[must_use]
+    #[track_caller]
+    pub fn start(id: &str, args: C::Args) -> Self {
+        or_panic("the child cannot start", Self::start_with(id, args, |hub| hub))
+    }
+
+    /// Starts the child in a hub to which `set_up` adds resources, such as [`FakeChildren`].
+    ///
+    /// # Errors
+    /// When the id is invalid, a needed resource is missing, or [`Child::start`] fails.
+    #[track_caller]
+    pub fn start_with(
+        id: &str,
+        args: C::Args,
+        set_up: impl FnOnce(HubBuilder) -> HubBuilder,
+    ) -> Result<Self, ChildError> {
+        let executor = Executor::default();
+        let spec = Arc::new(ChildSpec::of::<C>(id, args)?);
+        let (node, mut commands, reports) = node_without_driver(executor.clone(), 1_024);
+        let builder = HubBuilder::new(node, HubConfig::new(HubId::new("test")?)).child::<C>();
+        #[cfg(feature = "streams")]
+        let (builder, published) = super::published::record(builder);
+        let builder = set_up(builder);
+        let (opened, mut hub) = oneshot::channel();
+        executor.spawn(async { drop(opened.send(builder.start().await)) });
+        executor.run_until_idle();
+
+        if let Ok(Command::Open { answer, .. }) = commands.try_recv() {
+            let _ = answer.send(Ok(()));
+        }
+        executor.run_until_idle();
+
+        let hub = or_panic("the hub does not open: give it only resources", hub.try_recv())?;
+        match hub.shared().resources.get::<FakeChildren>(C::KIND) {
+            Ok(fakes) => executor.spawn(fakes.serve(commands)),
+            Err(_) => drop(commands),
+        }
+
+        let mut host = Host {
+            executor,
+            hub,
+            spec,
+            reports,
+            answer: None,
+            belongings: None,
+            exits: BTreeMap::new(),
+            count: 0,
+        };
+
+        Ok(Self {
+            instance: host.start(StartCause::New)?,
+            host,
+            #[cfg(feature = "streams")]
+            published,
+        })
+    }
+
+    /// Sends a message, and returns the reply. Panics if the call fails.
+    #[track_caller]
+    pub fn call(&mut self, message: C::Message) -> C::Reply {
+        self.deliver(&message, Some(CallKey { caller: self.host.hub.member().clone(), number: 0 }));
+        let reply = self.host.wait(self.instance.sequence, |answer| match answer? {
+            ChildEvent::Replied { reply, .. } => Some(reply.map_err(ChildError::new)),
+            _ => None,
+        });
+        or_panic("the reply cannot be read", codec::decode(&or_panic("the call has failed", reply)))
+    }
+
+    /// Sends a message without waiting for a reply.
+    #[track_caller]
+    pub fn cast(&mut self, message: C::Message) {
+        self.deliver(&message, None);
+        self.host.settle();
+    }
+
+    /// Runs a closure on the child, to read or change its fields. Panics if the instance has ended.
+    #[track_caller]
+    pub fn with<T: Send + 'static>(&mut self, run: impl FnOnce(&mut C, &mut Context<C>) -> T + Send + 'static) -> T {
+        let sender = self.instance.sender.clone();
+        let (done, mut value) = oneshot::channel();
+        self.host
+            .executor
+            .spawn(async move { _ = sender.send(|child, ctx| drop(done.send(run(child, ctx)))).await });
+
+        or_panic(
+            "the closure has not returned",
+            self.host.wait(self.instance.sequence, |_| value.try_recv().ok().map(Ok)),
+        )
+    }
+
+    /// Lets time pass. Each timer and each sleep ends at its own time.
+    #[track_caller]
+    pub fn advance(&mut self, span: Duration) {
+        let until = self.host.executor.now() + span;
+        self.host.settle();
+        while self.host.executor.wake_next(until) {
+            self.host.settle();
+        }
+    }
+
+    /// Moves the child to a new instance, as a hot swap with handover does.
+    ///
+    /// # Errors
+    /// When the successor's start or a callback of the handover fails. The old instance then goes on.
+    #[track_caller]
+    pub fn hand_over(&mut self) -> Result<(), ChildError> {
+        self.replace_instance(None)
+    }
+
+    /// Like [`TestChild::hand_over`], but the successor gets `state`, such as one that an earlier release has written, and
+    /// keeps the timers of its own `start`.
+    ///
+    /// # Errors
+    /// As [`TestChild::hand_over`].
+    #[track_caller]
+    pub fn hand_over_state(&mut self, state: State) -> Result<(), ChildError> {
+        self.replace_instance(Some(state))
+    }
+
+    /// Returns the events that the child's instances have published since the last call, in order.
+    #[cfg(feature = "streams")]
+    pub fn take_published(&mut self) -> Vec<C::Event>
+    where
+        C: crate::Publisher,
+    {
+        let events = std::iter::from_fn(|| self.published.try_recv().ok());
+        events
+            .map(|event| or_panic("an event cannot be read", codec::decode::<C::Event>(&event)))
+            .collect()
+    }
+
+    #[track_caller]
+    fn replace_instance(&mut self, saved: Option<State>) -> Result<(), ChildError> {
+        let mut other = self.host.start(StartCause::Moved)?;
+        let moved = self.snapshot().and_then(|state| {
+            other.mailbox.accept_state(AcceptState {
+                belongings: self.host.belongings.take().filter(|_| saved.is_none()),
+                state: saved.unwrap_or(state).into_bytes(),
+                why: StateUse::Handover,
+                until: self.host.deadline(),
+            });
+
+            self.host.wait(other.sequence, |answer| match answer? {
+                ChildEvent::StateTaken { result } => Some(result.map_err(ChildError::new)),
+                _ => None,
+            })
+        });
+
+        if moved.is_ok() {
+            std::mem::swap(&mut self.instance, &mut other);
+            for queued in other.mailbox.drain(|| ()) {
+                self.push(queued.payload, queued.call);
+            }
+        }
+
+        self.serve();
+        self.host
+            .stop(&other, if moved.is_ok() { StopReason::Moved } else { StopReason::NotNeeded });
+        moved
+    }
+
+    /// Takes the child's state for a move, and then lets the same instance resume.
+    ///
+    /// # Errors
+    /// When [`Child::prepare_handover`] fails.
+    #[track_caller]
+    pub fn abort_handover(&mut self) -> Result<State, ChildError> {
+        let state = self.snapshot();
+        self.serve();
+        state
+    }
+
+    /// Stops the child, as a user's request does.
+    #[track_caller]
+    pub fn stop_instance(&mut self) {
+        self.host.stop(&self.instance, StopReason::Stopped);
+    }
+
+    /// Why the instance has ended; `None` while it runs. Nothing restarts the child.
+    #[must_use]
+    pub fn exit_reason(&self) -> Option<&ExitReason> {
+        self.host.exits.get(&self.instance.sequence)
+    }
+
+    #[track_caller]
+    fn deliver(&mut self, message: &C::Message, call: Option<CallKey>) {
+        self.host.settle();
+        assert_eq!(self.exit_reason(), None, "the instance has ended, and takes no message");
+        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call);
+    }
+
+    #[track_caller]
+    fn push(&self, payload: bytes::Bytes, call: Option<CallKey>) {
+        let pushed = self
+            .instance
+            .mailbox
+            .push(Envelope { payload, call, trace: None, shortcut: None }, usize::MAX);
+        assert!(pushed.is_ok(), "the mailbox is full: let the child work with `advance`");
+        pushed.into_iter().flatten().for_each(Waker::wake);
+    }
+
+    #[track_caller]
+    fn snapshot(&mut self) -> Result<State, ChildError> {
+        self.host.settle();
+        self.host.belongings = None;
+        self.instance
+            .mailbox
+            .freeze(Freeze { attempt: 0, until: self.host.deadline(), ..Freeze::default() });
+        self.host.wait(self.instance.sequence, |answer| match answer? {
+            ChildEvent::State { state, .. } => Some(state.map(State::received).map_err(ChildError::new)),
+            _ => None,
+        })
+    }
+
+    fn serve(&mut self) {
+        self.instance.mailbox.begin(token(self.host.count));
+        self.instance.mailbox.serve();
+        self.host.settle();
+    }
+}
+
+impl Host {
+    #[track_caller]
+    fn start<C: Child>(&mut self, cause: StartCause) -> Result<Instance<C>, ChildError> {
+        self.count += 1;
+        let hub = self.hub.clone();
+        let spec = self.spec.clone();
+        let sequence = self.count;
+        let mailbox = Arc::<Mailbox>::default();
+        let token = token(sequence);
+        let standby = cause == StartCause::Moved;
+        let job = Job {
+            hub,
+            spec,
+            sequence,
+            token,
+            role: Role::Active,
+            mailbox: mailbox.clone(),
+            standby,
+            cause,
+        };
+
+        let (started, mut sender) = oneshot::channel();
+        self.executor
+            .spawn(run_observed::<C>(job, |ctx| drop(started.send(ctx.self_sender()))));
+
+        let sender = self.wait(sequence, |answer| match answer {
+            Some(ChildEvent::StartFailed { reason }) => Some(Err(ChildError::new(reason))),
+            _ => sender.try_recv().ok().map(Ok),
+        })?;
+        Ok(Instance { sequence, mailbox, sender })
+    }
+
+    #[track_caller]
+    fn stop<C: Child>(&mut self, instance: &Instance<C>, why: StopReason) {
+        instance.mailbox.stop(why).into_iter().for_each(Waker::wake);
+        let _ended = self.wait::<()>(instance.sequence, |_| None);
+    }
+
+    fn deadline(&self) -> Time {
+        self.executor.now() + TIMEOUT
+    }
+
+    #[track_caller]
+    fn settle(&mut self) {
+        self.executor.run_until_idle();
+        while let Ok(ChildReport { sequence, report, .. }) = self.reports.try_recv() {
+            match report {
+                Report::Event(ChildEvent::Exited { reason }) => drop(self.exits.insert(sequence, reason)),
+                Report::Event(ChildEvent::Belongings { belongings, .. }) => self.belongings = Some(belongings),
+                Report::Event(ChildEvent::Idle) => {}
+                Report::Event(event) => self.answer = Some(event),
+                _ => {}
+            }
+        }
+    }
+
+    /// Lets time pass until `found` has a result, or the instance has ended.
+    #[track_caller]
+    fn wait<T>(
+        &mut self,
+        sequence: u64,
+        mut found: impl FnMut(Option<ChildEvent>) -> Option<Result<T, ChildError>>,
+    ) -> Result<T, ChildError> {
+        let deadline = self.deadline();
+        loop {
+            self.settle();
+            if let Some(result) = found(self.answer.take()) {
+                return result;
+            }
+            if let Some(reason) = self.exits.get(&sequence) {
+                return Err(ChildError::new(format!("the instance has ended: {reason:?}")));
+            }
+
+            assert!(
+                self.executor.wake_next(deadline),
+                "`{}` has not answered in {TIMEOUT:?} of virtual time: use a plain `#[test]`, and a resource in place of real I/O",
+                self.spec.id
+            );
+        }
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.executor.clear();
+    }
+}
+
+impl<C: Child> fmt::Debug for TestChild<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("TestChild")
+            .field("kind", &C::KIND)
+            .field("id", &self.host.spec.id)
+            .finish_non_exhaustive()
+    }
+}
