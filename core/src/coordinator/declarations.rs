@@ -16,8 +16,6 @@ use crate::step::outbox::resolve;
 use crate::time::Time;
 use crate::wire::protocol::{Assignment, Phase, VersionedMetadata, WireAssign, WireEntry, WireMetadata};
 
-const LOG: &str = "process_hub_core::hub::repair";
-
 /// The exclusive upper bound of a received pin's version, so that `pin_child` cannot overflow when it adds one.
 const PIN_VERSION_END: u64 = 1 << 48;
 
@@ -89,7 +87,6 @@ impl Hub {
         let Member { node, boot } = self.site.registry.origin_of(dot);
         if theirs.last_closed_boot(node) >= Some(*boot) && !self.site.registry.is_origin_closed(dot) {
             crate::util::log::warn!(
-                target: LOG,
                 hub = %self.site.config().id, child = %key.id, declared_by = %node,
                 "the child is dropped, because other nodes count the run of the node that declared it as over: that \
                  node's clock was set back, or this node was away for long; start the child again unless it was stopped"

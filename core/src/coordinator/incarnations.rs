@@ -7,8 +7,6 @@ use crate::id::{Boot, Member};
 use crate::registry::{ALL_STARTS, Dot};
 use crate::wire::protocol::WireContext;
 
-const LOG: &str = "process_hub_core::hub::presence";
-
 /// Once the registry tracks more node incarnations than this, unused entries are freed even while requests are open.
 const MANY_INCARNATIONS: usize = 20_000;
 
@@ -55,7 +53,6 @@ impl Hub {
         let Some((live, known_as)) = self.site.registry.rename_origin(&former, &new) else { return };
         if former.boot == closed && !live.is_empty() {
             crate::util::log::warn!(
-                target: LOG,
                 hub = %self.site.config().id, children = live.len(),
                 "other nodes have forgotten this node and dropped the record of its starts, so it declares its children \
                  again: stop those again that were stopped while it was away"

@@ -103,7 +103,7 @@ pub use child::state::State;
 pub use child::{Child, ChildError, ServeCause, StartCause, StopCause};
 #[cfg(feature = "json")]
 pub use handle::JsonCodec;
-pub use handle::events::{Events, HubEvent};
+pub use handle::events::Events;
 pub use handle::group::{Gathered, Group, GroupError};
 pub use handle::start_node::start;
 pub use handle::{
@@ -127,6 +127,7 @@ pub use shared::error::{
     SelfWait, SpecError, StartError, StartNodeError, SteerError, StopError,
 };
 pub use shared::hooks::{HandlerInfo, HookError, HookHandler};
+pub use shared::hub_event::HubEvent;
 pub use shared::options::{LinkLimits, NodeOptions};
 pub use shared::view::{ChildList, ChildLookup};
 pub use shared::{Hub, OnBlocked};

@@ -16,8 +16,6 @@ use process_hub_typed::record::{Head, Piece, RecordSink, SegmentWriter};
 use super::data::join_writer;
 use super::private;
 
-const LOG: &str = "process_hub_tcp::record";
-
 /// The maximum backlog of the writer thread, in bytes. Further steps (recorded inputs of the node) are dropped, and the
 /// record shows a gap in their place.
 const MAX_BACKLOG_BYTES: usize = 16 << 20;
@@ -132,9 +130,9 @@ impl Writer {
 
             match &written {
                 Err(error) if !failing => {
-                    crate::log::error!(target: LOG, dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
+                    crate::log::error!(dir = ?self.dir, error = error.to_string(), "the node's record has a gap from here on: check its disk");
                 }
-                Ok(()) if failing => crate::log::info!(target: LOG, dir = ?self.dir, "the node is recorded again"),
+                Ok(()) if failing => crate::log::info!(dir = ?self.dir, "the node is recorded again"),
                 _ => {}
             }
             failing = written.is_err();
@@ -164,7 +162,7 @@ impl Writer {
                 self.rotate();
             }
             Piece::Gap { first, count } => {
-                crate::log::warn!(target: LOG, first, count, "steps of the node are missing in its record: the disk is too slow");
+                crate::log::warn!(first, count, "steps of the node are missing in its record: the disk is too slow");
                 let Some(record) = &mut self.record else { return Ok(()) };
                 record.write_steps(&self.dir, first, count, |file| file.gap(first, count))?;
             }
@@ -211,7 +209,7 @@ impl Writer {
                 io::ErrorKind::NotFound => Ok(()),
                 _ => Err(error),
             }) {
-                crate::log::warn!(target: LOG, file = ?path, error = error.to_string(), "an old file of the node's record cannot be deleted");
+                crate::log::warn!(file = ?path, error = error.to_string(), "an old file of the node's record cannot be deleted");
             }
             sum -= size;
         }

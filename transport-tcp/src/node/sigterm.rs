@@ -6,8 +6,6 @@ use std::time::Duration;
 use process_hub_typed::layer::{Layer, Symptom};
 use process_hub_typed::{NodeHandle, Runtime};
 
-const LOG: &str = "process_hub_tcp::sigterm";
-
 /// The interval between checks, and so the time that a program has to install its handler.
 const PERIOD: Duration = Duration::from_secs(10);
 const SIGTERM_BIT: u64 = 1 << 14;
@@ -23,7 +21,7 @@ pub(crate) async fn report_while_unhandled(node: NodeHandle) {
     {
         for hub in node.hubs().iter().filter(|hub| hub.members().len() > 1) {
             if !std::mem::replace(&mut is_logged, true) {
-                crate::log::warn!(target: LOG, "{PROBLEM}: {REMEDY}");
+                crate::log::warn!("{PROBLEM}: {REMEDY}");
             }
 
             let layer = Layer::of(hub);

@@ -18,8 +18,6 @@ use crate::{DataDir, DataDirError, RecordFiles, Tcp, Tokio};
 #[cfg(feature = "tls")]
 use crate::{Identity, Tls, TlsError, TlsFiles};
 
-const LOG: &str = "process_hub_tcp::node";
-
 impl NodeBuilder {
     /// Starts the node on the current tokio runtime. When this returns, the node is listening and
     /// looking for its peers. Unlike `run`, this installs no signal handler.
@@ -164,7 +162,6 @@ fn warn_of_one_worker() {
     let runtime = Handle::current();
     if runtime.runtime_flavor() == RuntimeFlavor::MultiThread && runtime.metrics().num_workers() == 1 {
         crate::log::warn!(
-            target: LOG,
             "tokio has one worker, so one blocking callback stalls this node: set `worker_threads = 2`, or TOKIO_WORKER_THREADS=2"
         );
     }

@@ -9,8 +9,6 @@ use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 
-const LOG: &str = "process_hub_tcp::watchdog";
-
 /// The longest time for which no worker may poll. Each period costs an idle node one wake-up.
 const PERIOD: Duration = Duration::from_millis(250);
 
@@ -43,7 +41,6 @@ impl Watchdog {
 
         if let Err(error) = std::thread::Builder::new().name("hub-watchdog".into()).spawn(watch) {
             crate::log::warn!(
-                target: LOG,
                 error = error.to_string(),
                 "the watchdog's thread cannot start, so one blocking callback can stall this node: raise the limit on threads"
             );

@@ -13,8 +13,6 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-const LOG: &str = "process_hub_tcp::transport";
-
 /// Plain TCP. Addresses are `HOST:PORT`; a host name is resolved again for every connection.
 ///
 /// Peers are authenticated when a link opens. Its traffic is neither encrypted nor protected from changes.
@@ -44,7 +42,7 @@ impl Transport for Tcp {
     async fn listen(&self, addr: &Addr) -> io::Result<TcpIncoming> {
         let incoming = TcpIncoming::bind(addr).await?;
         if !incoming.socket.local_addr()?.ip().to_canonical().is_loopback() {
-            crate::log::warn!(target: LOG, addr = %incoming.local, "other machines can reach this address, and its links have no TLS: use TLS unless the network is encrypted");
+            crate::log::warn!(addr = %incoming.local, "other machines can reach this address, and its links have no TLS: use TLS unless the network is encrypted");
         }
         Ok(incoming)
     }

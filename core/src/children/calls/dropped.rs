@@ -5,8 +5,6 @@ use crate::driver::{DropCause, Effect};
 use crate::id::ChildId;
 use crate::step::Step;
 
-const LOG: &str = "process_hub_core::calls::keep";
-
 impl Calls {
     /// Counts dropped messages, and logs each cause whenever its total has doubled.
     pub(crate) fn count_dropped(&mut self, step: &mut Step<'_>, id: &ChildId, cause: DropCause, count: u64) {
@@ -15,7 +13,6 @@ impl Calls {
         let has_doubled = total.leading_zeros() < before.leading_zeros();
         if has_doubled && cause != DropCause::Ended {
             crate::util::log::warn!(
-                target: LOG,
                 hub = %step.hub, %id, cause = cause.name(), total,
                 "messages are dropped, because {cause}"
             );

@@ -9,8 +9,6 @@ use crate::membership::peers::readiness::NotReady;
 use crate::time::Time;
 use crate::util::log_backoff::Trouble;
 
-const LOG: &str = "process_hub::driver::search";
-
 const NOT_READY: &str = "not ready, and no child starts here";
 const FOUNDING_HINT: &str =
     "to found a new cluster on purpose, start the node once with `--set first_start=true` (`HubConfig::first_start`)";
@@ -32,12 +30,12 @@ impl SearchLog {
         let (addr, why) = match cause {
             SearchReason::BrokenLink(addr) => (addr, "a node answers, but the link to it breaks"),
             SearchReason::LostMember(addr) => (addr, "a member was lost before this node had its registry"),
-            _ => return crate::util::log::debug!(target: LOG, doubt = ?cause, "the search for the cluster goes on"),
+            _ => return crate::util::log::debug!(doubt = ?cause, "the search for the cluster goes on"),
         };
 
         if self.extension_backoff.happened(now).is_some() {
             let hint = "check that node, the network and any proxy in between";
-            crate::util::log::warn!(target: LOG, %addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUNDING_HINT}");
+            crate::util::log::warn!(%addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUNDING_HINT}");
         }
     }
 
@@ -56,7 +54,7 @@ impl SearchLog {
                 NotReady::Rejected => format!("an earlier warning about this address has the cause; {FOUNDING_HINT}"),
                 _ => why.search_hint().unwrap_or_default().into(),
             };
-            crate::util::log::warn!(target: LOG, %addr, reason = why.code(), "{NOT_READY}: {why}: {hint}");
+            crate::util::log::warn!(%addr, reason = why.code(), "{NOT_READY}: {why}: {hint}");
         }
     }
 }

@@ -6,8 +6,6 @@ use crate::config::MembershipConfig;
 use crate::id::{Addr, Member};
 use crate::time::Time;
 
-const LOG: &str = "process_hub::driver::name_conflict";
-
 /// Tracks for how long members have rejected this node because another process has its name.
 #[derive(Debug)]
 pub(crate) struct NameConflict {
@@ -39,7 +37,7 @@ impl NameConflict {
         self.rejection_span = Some((first, now));
 
         if lately.is_none() {
-            crate::util::log::warn!(target: LOG, %other, seconds = self.grace.as_secs(),
+            crate::util::log::warn!(%other, seconds = self.grace.as_secs(),
                 "another process has this node's name: this one ends unless the other does within these seconds");
         } else if now.since(first) >= self.grace {
             self.winner = Some(other);

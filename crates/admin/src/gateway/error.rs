@@ -6,7 +6,6 @@ use super::limits::WarningThrottle;
 use crate::durable::answers;
 use crate::http::error::ApiError;
 
-const LOG: &str = "process_hub_admin::gateway::serving";
 pub(super) const SEE_DOCUMENT: &str = "/openapi.json describes the routes";
 
 /// A setting of the gateway is invalid. The text names it, and a remedy.
@@ -37,8 +36,8 @@ pub(super) fn failed(error: DurableError) -> ApiError {
     };
 
     match WARNINGS.is_due() {
-        true => crate::log::warn!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
-        false => crate::log::debug!(target: LOG, error = error.to_string(), "a request to the gateway has failed"),
+        true => crate::log::warn!(error = error.to_string(), "a request to the gateway has failed"),
+        false => crate::log::debug!(error = error.to_string(), "a request to the gateway has failed"),
     }
 
     answers::failed(error).reworded(message, hint)

@@ -8,12 +8,10 @@ use process_hub_core::driver::TraceContext;
 use process_hub_typed::layer::set_remote_parent;
 use tracing::Instrument;
 
-const LOG: &str = "process_hub_admin::trace";
-
 /// Middleware that runs a request in a span whose parent is the span named by the `traceparent` header.
 pub(crate) async fn continue_trace(request: Request, next: Next) -> Response {
     let Some(traceparent) = context(request.headers()) else { return next.run(request).await };
-    let span = tracing::info_span!(target: LOG, "admin_call", %traceparent);
+    let span = tracing::info_span!("admin_call", %traceparent);
     set_remote_parent(&span, &traceparent);
     next.run(request).instrument(span).await
 }

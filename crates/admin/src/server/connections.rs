@@ -32,8 +32,6 @@ use crate::server::disconnect::Client;
 use crate::server::slots::{Lobby, OpenConnection};
 use crate::shared::api::{ErrorBody, ErrorRow};
 
-const LOG: &str = "process_hub_admin::connections";
-
 /// The timeout for a client's first request, and for a stalled request body or response.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a connection may be idle between requests. This is longer than clients and proxies keep idle connections
@@ -109,7 +107,7 @@ async fn serve_connection(
 
     if let Some(handshake) = protocol.handshake {
         let Ok(Ok(encrypted)) = timeout(CLIENT_TIMEOUT, handshake(socket, visitor.address())).await else {
-            return crate::log::debug!(target: LOG, "a client's TLS handshake has not been completed");
+            return crate::log::debug!("a client's TLS handshake has not been completed");
         };
         socket = encrypted;
     }
@@ -164,9 +162,9 @@ async fn serve_connection(
     tokio::select! {
         biased;
         ended = served => if let Err(error) = ended {
-            crate::log::debug!(target: LOG, error = error.to_string(), "an admin API connection timed out or was closed");
+            crate::log::debug!(error = error.to_string(), "an admin API connection timed out or was closed");
         },
-        () = client.disconnected() => crate::log::debug!(target: LOG, "a client of the admin API has gone: its request is cancelled"),
+        () = client.disconnected() => crate::log::debug!("a client of the admin API has gone: its request is cancelled"),
     }
 }
 
@@ -207,7 +205,7 @@ async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<Op
                 return (stream, lobby.enter(from).await);
             }
             Err(error) => {
-                crate::log::debug!(target: LOG, error = error.to_string(), "a client of the admin API could not be accepted");
+                crate::log::debug!(error = error.to_string(), "a client of the admin API could not be accepted");
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }

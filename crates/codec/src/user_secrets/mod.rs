@@ -16,8 +16,6 @@ use process_hub_core::log;
 
 use crate::files;
 
-const LOG: &str = "process_hub::secrets";
-
 /// The environment variable that names the directory of the secrets.
 pub const VARIABLE: &str = "PROCESS_HUB_SECRETS";
 /// The default directory, below the user's home.
@@ -58,7 +56,7 @@ impl UserSecret {
         let error = match Place::of_user() {
             Some(place) => match place.read_or_create(self, &fresh) {
                 Ok(secret) => {
-                    log::info!(target: LOG, file = ?place.file(self), "using this user's {}", self.name());
+                    log::info!(file = ?place.file(self), "using this user's {}", self.name());
                     return secret;
                 }
                 Err(error) => error.to_string(),
@@ -70,7 +68,7 @@ impl UserSecret {
             Self::Cookie => "no other process can join this node, because this user's cookie cannot be used",
             Self::Token => "the admin API answers only probes, because this user's token cannot be used",
         };
-        log::warn!(target: LOG, error, "{effect}");
+        log::warn!(error, "{effect}");
         OF_PROCESS[self as usize].get_or_init(|| fresh).clone()
     }
 

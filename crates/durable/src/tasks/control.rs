@@ -14,8 +14,6 @@ use super::{DurableLayer, State, keeper, one_each};
 use crate::machine::{Control, Controller, Input, Warning};
 use crate::store::{StateStore, StoreError, StoreId, StoreTrouble, Written};
 
-const LOG: &str = "process_hub_durable::driver::control";
-
 /// How often a change of the control record is tried while other nodes write it too.
 const ATTEMPTS: usize = 8;
 
@@ -72,7 +70,7 @@ impl Probing {
                 Err(error) if self.rows.is_none() => {
                     let hub = node.layer.hub().id();
                     let text = error.to_string();
-                    crate::log::warn!(target: LOG, %hub, error = text, "the store has no table for rows, so keys can fill a child's record");
+                    crate::log::warn!(%hub, error = text, "the store has no table for rows, so keys can fill a child's record");
                     self.rows = Some(Err(error));
                 }
                 prepared => self.rows = Some(prepared),
@@ -175,15 +173,13 @@ impl Probing {
 
         match warning {
             Some(Warning::ClockAhead(by)) => crate::log::warn!(
-                target: LOG,
                 %hub, by_s = by.as_secs(),
                 "this node's clock is ahead of the store's, so keys expire late: unless all nodes were down, check the clocks"
             ),
             Some(Warning::ClockBehind(by)) => {
-                crate::log::warn!(target: LOG, %hub, by_s = by.as_secs(), "this node's clock is behind the store's: check the clocks");
+                crate::log::warn!(%hub, by_s = by.as_secs(), "this node's clock is behind the store's: check the clocks");
             }
             Some(Warning::Stranger(writer)) => crate::log::warn!(
-                target: LOG,
                 %hub, writer,
                 "a node outside this hub uses its store: mend the partition, or give each cluster its own name and store"
             ),

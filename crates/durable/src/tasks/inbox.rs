@@ -19,8 +19,6 @@ use crate::store::inbox::{InboxChange, InboxMessage};
 use crate::store::{InboxStore, StoreError, StoreTrouble, shard_of};
 use crate::wire::{Answer, CallKey, Op, Post, Refusal, Request, Why};
 
-const LOG: &str = "process_hub_durable::driver::inbox";
-
 /// How long the first message of a round may wait for its child.
 const FIRST_WAIT_MS: u32 = 15_000;
 /// The other messages of a round wait less, which leaves room for calls.
@@ -224,12 +222,12 @@ impl Relaying {
             InboxChange::Fail { number, parked: true, error, .. } => {
                 report_inbox(node, "inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
                 if let Some(times) = node.state.reporter.inbox_parked(now) {
-                    crate::log::error!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox is parked");
+                    crate::log::error!(%hub, kind = name, id, number, error, times, "a message in the inbox is parked");
                 }
             }
             InboxChange::Fail { number, error, .. } => {
                 if let Some(times) = node.state.reporter.inbox_failed(now) {
-                    crate::log::warn!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox has failed, and the child's later messages wait for its retry");
+                    crate::log::warn!(%hub, kind = name, id, number, error, times, "a message in the inbox has failed, and the child's later messages wait for its retry");
                 }
             }
             _ => {

@@ -13,8 +13,6 @@ use super::inbox::may_have_inbox;
 use crate::store::StoreError;
 use crate::store::inbox::{InboxBacklog, Inspection};
 
-const LOG: &str = "process_hub_durable::driver::inbox";
-
 const SURVEY_EVERY: Duration = Duration::from_secs(15);
 const REPORT_LASTS: Duration = Duration::from_secs(30);
 /// A message that has waited for this long is reported.
@@ -105,14 +103,14 @@ fn report_schema(node: &DurableLayer, found: Inspection, last: &mut Inspection) 
         if *sql != last.sql {
             // A field would be escaped, and could not be pasted.
             let sql = sql.replace(char::is_control, " ");
-            crate::log::warn!(target: LOG, "{flaw}; an administrator must run: {sql}");
+            crate::log::warn!("{flaw}; an administrator must run: {sql}");
         }
     }
 
     if let Some(senders) = senders {
         report_unless_down(node, senders.clone());
         if last.senders.is_none() {
-            crate::log::warn!(target: LOG, %hub, problem = senders.message, remedy = senders.remedy, "too many roles may be able to send");
+            crate::log::warn!(%hub, problem = senders.message, remedy = senders.remedy, "too many roles may be able to send");
         }
     }
     *last = found;
@@ -127,7 +125,7 @@ pub(super) fn report_refused_relay(node: &DurableLayer, error: &StoreError, is_l
         .split_once("; an administrator")
         .map_or(text.clone(), |(problem, _)| format!("{problem})"));
     if !is_logged {
-        crate::log::warn!(target: LOG, %hub, error, "this node takes no messages from the inbox");
+        crate::log::warn!(%hub, error, "this node takes no messages from the inbox");
     }
 
     let problem = format!("the node takes no messages from the inbox: {error}");

@@ -23,8 +23,6 @@ use crate::error::{DurableError, ErrorKind};
 use crate::machine::Maintenance;
 use crate::store::StoreId;
 
-const LOG: &str = "process_hub_durable::driver::keeper";
-
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
 const PREFIX: &str = "store:";
 
@@ -92,17 +90,17 @@ pub(super) async fn offer(node: &DurableLayer, is_offered: &mut bool) {
     let labels = kinds.map(|(_, name)| label(identity, name)).collect::<Labels>();
     match (node.layer.offer_labels(labels, offers).await, maintenance) {
         (Ok(()), _) if offers => {
-            crate::log::info!(target: LOG, hub = %hub.id(), store = %identity, "this node hosts durable children")
+            crate::log::info!(hub = %hub.id(), store = %identity, "this node hosts durable children")
         }
         (Ok(()), Some(reason)) => {
-            crate::log::info!(target: LOG, hub = %hub.id(), ?reason, "the hub is in maintenance, so this node hosts no durable children")
+            crate::log::info!(hub = %hub.id(), ?reason, "the hub is in maintenance, so this node hosts no durable children")
         }
         (Ok(()), None) => {
-            crate::log::warn!(target: LOG, hub = %hub.id(), "the store keeps failing, so this node gives its durable children to others")
+            crate::log::warn!(hub = %hub.id(), "the store keeps failing, so this node gives its durable children to others")
         }
         (Err(error), _) => {
             if hub.readiness() != Err(NotReady::Leaving) {
-                crate::log::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node cannot offer to host durable children");
+                crate::log::error!(hub = %hub.id(), error = error.to_string(), "this node cannot offer to host durable children");
             }
             return;
         }
@@ -121,10 +119,10 @@ async fn probe_store(node: DurableLayer) {
 
         match failure {
             Some(error) if trouble.happened(node.layer.now()).is_some() => {
-                crate::log::warn!(target: LOG, hub = %hub.id(), error, "this node cannot use its store, and keeps trying");
+                crate::log::warn!(hub = %hub.id(), error, "this node cannot use its store, and keeps trying");
             }
             None if trouble.over(node.layer.now()).is_some() => {
-                crate::log::info!(target: LOG, hub = %hub.id(), "the store answers again")
+                crate::log::info!(hub = %hub.id(), "the store answers again")
             }
             _ => {}
         }
@@ -176,7 +174,7 @@ async fn keep_shards(node: DurableLayer) {
         if let Some(error) = refusal.as_ref()
             && trouble.happened(node.layer.now()).is_some()
         {
-            crate::log::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
+            crate::log::error!(hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
         }
 
         let may_declare = refusal.is_none() && !has_moved && !hub.is_locked();

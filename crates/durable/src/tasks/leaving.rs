@@ -23,8 +23,6 @@ use super::state::leaves::Intent;
 use super::state::stand_ins::view;
 use super::{DurableLayer, State};
 
-const LOG: &str = "process_hub_durable::driver::leaving";
-
 /// The label of a node that is about to leave. No node cedes its shards to such a node.
 pub(super) const LEAVING: &str = "store-leaving";
 /// The longest and the shortest time between two reviews.
@@ -193,7 +191,7 @@ pub(super) fn stay(node: &DurableLayer) {
 
 fn log_wait(node: &DurableLayer, at_most: Duration) {
     if let (hub, attempts @ 1..) = (node.layer.hub().id(), node.state.host.running_attempts()) {
-        crate::log::info!(target: LOG, %hub, attempts, ?at_most, "this node waits for its running activities before it leaves");
+        crate::log::info!(%hub, attempts, ?at_most, "this node waits for its running activities before it leaves");
     }
 }
 
@@ -216,14 +214,14 @@ pub(super) async fn finish_attempts(node: DurableLayer, until: Time) {
     // The leave may yet be refused. Otherwise the attempts end with the node, as in a crash.
     if !is_hurried() && is_needed_for_quorum(&node).await {
         let attempts = node.state.host.running_attempts();
-        crate::log::warn!(target: LOG, %hub, attempts, "a quorum needs this node, so its activities go on; a leave drops them");
+        crate::log::warn!(%hub, attempts, "a quorum needs this node, so its activities go on; a leave drops them");
         return;
     }
 
     node.state.leaves.interrupt();
     attempts_end(&node, until.min(node.layer.now() + SETTLE)).await;
     if let attempts @ 1.. = node.state.host.running_attempts() {
-        crate::log::warn!(target: LOG, %hub, attempts, "this node leaves before these results are stored, so their activities run again");
+        crate::log::warn!(%hub, attempts, "this node leaves before these results are stored, so their activities run again");
     }
     store_queues(&node, until).await;
 }
@@ -247,7 +245,7 @@ async fn store_queues(node: &DurableLayer, until: Time) {
             return;
         } else if node.layer.now() >= until {
             let hub = node.layer.hub().id();
-            crate::log::warn!(target: LOG, %hub, children, "this node leaves with queued activities, which can wait for ten minutes");
+            crate::log::warn!(%hub, children, "this node leaves with queued activities, which can wait for ten minutes");
             return;
         }
         node.sleep(REVIEW_PAUSE).await;

@@ -17,8 +17,6 @@ use crate::index::Search;
 use crate::machine::{Control, PROBE_EVERY};
 use crate::record::encode_value;
 
-const LOG: &str = "process_hub_durable::driver::reindexing";
-
 /// The service that takes a kind's name, and replies with the node's version of its index.
 const SERVICE: &str = "durable.index";
 const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -141,7 +139,7 @@ impl Reindexer {
             let place = pass.after.as_ref().map_or("its end".to_owned(), |id| format!("`{id}`"));
             self.report_progress(&format!("has reached {place}; children indexed: {written}"));
             if pass.after.is_none() {
-                crate::log::info!(target: LOG, hub = %hub.id(), kind = name, written, failed, "a reindex has ended");
+                crate::log::info!(hub = %hub.id(), kind = name, written, failed, "a reindex has ended");
                 return Some(Ok(std::mem::take(pass)));
             }
         }

@@ -22,8 +22,6 @@ use crate::machine::{Controller, Maintenance, STAND_IN_LEASE};
 use crate::store::StateStore;
 use crate::wire::{Answer, Request};
 
-const LOG: &str = "process_hub_durable::driver::standing_in";
-
 /// The longest and the shortest time between two reviews.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 const REVIEW_PAUSE: Duration = Duration::from_millis(20);
@@ -42,9 +40,9 @@ pub(super) async fn keep_stand_ins(node: DurableLayer) {
 
         match (had_any, node.state.stand_ins.count()) {
             (false, shards @ 1..) => {
-                crate::log::info!(target: LOG, hub = %hub.id(), shards, "this node stands in for shards that cannot serve")
+                crate::log::info!(hub = %hub.id(), shards, "this node stands in for shards that cannot serve")
             }
-            (true, 0) => crate::log::info!(target: LOG, hub = %hub.id(), "this node no longer stands in for shards"),
+            (true, 0) => crate::log::info!(hub = %hub.id(), "this node no longer stands in for shards"),
             _ => {}
         }
 
@@ -138,7 +136,7 @@ pub(super) async fn watch_contact(node: DurableLayer) {
             if offered.is_ok() {
                 is_announced = is_lost;
                 if is_lost {
-                    crate::log::warn!(target: LOG, hub = %hub.id(), "this node has lost its store: nodes that reach it stand in");
+                    crate::log::warn!(hub = %hub.id(), "this node has lost its store: nodes that reach it stand in");
                 }
             }
         }

@@ -17,14 +17,12 @@ use smol_str::SmolStr;
 use crate::event_loop::children::{NewInstance, unfit};
 use crate::event_loop::reporting::refusals;
 use crate::event_loop::{Caller, Driver};
-use crate::handle::events::HubEvent;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
 use crate::layer::Layer;
 use crate::shared::HubSlot;
 use crate::shared::error::OpenHubError;
+use crate::shared::hub_event::HubEvent;
 use crate::shared::view::{ReadView, RowChange};
-
-const LOG: &str = "process_hub::driver::effects";
 
 /// The fewest effects in a step for which `prefetch` is worth its cost.
 const MIN_PREFETCH_EFFECTS: usize = 32;
@@ -133,7 +131,7 @@ impl Driver {
             #[cfg(not(feature = "streams"))]
             Effect::Datagram { .. } => {}
             other => {
-                crate::log::error!(target: LOG, effect = ?other, "the driver does not know this effect of the core")
+                crate::log::error!(effect = ?other, "the driver does not know this effect of the core")
             }
         }
     }
@@ -459,7 +457,7 @@ impl Driver {
             (Some(Caller::Restore(_)), Reply::Restored(Ok(()))) => {}
             (Some(Caller::Restore(hub)), Reply::Restored(Err(error))) => self.restore_failed(hub, &error),
             (Some(Caller::Open(..) | Caller::Explain(..) | Caller::Restore(_)), _) | (None, _) => {
-                crate::log::error!(target: LOG, request = id.0, "a reply matches no open request")
+                crate::log::error!(request = id.0, "a reply matches no open request")
             }
         }
     }
@@ -477,7 +475,7 @@ fn mirror_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) 
         let older = protocols.iter().filter(|(_, version)| **version < core.max_protocol());
         let names = older.map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(" ");
         let held_by = (!names.is_empty()).then_some(names);
-        crate::log::info!(target: LOG, %hub, protocol, held_by, "the hub uses the highest protocol version that all its members speak");
+        crate::log::info!(%hub, protocol, held_by, "the hub uses the highest protocol version that all its members speak");
     }
     view.set_protocols(protocols);
 }

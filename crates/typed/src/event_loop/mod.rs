@@ -84,8 +84,6 @@ use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 pub(crate) use self::children::sabotage::OPEN_WHILE_FROZEN;
 pub(crate) use self::spawn::spawn;
 
-const LOG: &str = "process_hub::driver";
-
 /// How long shutdown waits for the links to write their queued messages.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the driver handles inputs before it checks timers and links. If probes and keep-alives waited for a whole
@@ -224,7 +222,7 @@ impl Driver {
     }
 
     async fn run(mut self, mut inbox: Inbox) {
-        crate::log::info!(target: LOG, addr = %self.shared.advertised_addr, "node started");
+        crate::log::info!(addr = %self.shared.advertised_addr, "node started");
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
@@ -617,7 +615,7 @@ impl Driver {
 
         // Drop the recorder late, because its sink may block on the disk when dropped.
         self.recorder = None;
-        crate::log::info!(target: LOG, "node ended");
+        crate::log::info!("node ended");
 
         // Drop the inbox last: that wakes the callers that wait for the node to end.
         drop(inbox);

@@ -27,8 +27,6 @@ use crate::shared::error::StartNodeError;
 use crate::shared::options::NodeOptions;
 use crate::shared::{NodeShared, ServiceStage};
 
-const LOG: &str = "process_hub::driver::spawn";
-
 /// Capacity of the command channel. When it is full, callers wait.
 const COMMAND_CAPACITY: usize = 1_024;
 /// Capacity of the session event channel. Messages use up the [`links::ReadBudget`] long before it is full.
@@ -100,7 +98,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let (stop, stopped) = oneshot::channel();
     let links = links::Links::new(runtime.clone(), transport, shared.clone(), &options, credentials, (news, accepted));
     let links = Arc::new(links);
-    let span = tracing::info_span!(target: LOG, "node", node = %shared.member.node, boot = shared.member.boot.0);
+    let span = tracing::info_span!("node", node = %shared.member.node, boot = shared.member.boot.0);
     let dialler = Dialler { links: links.clone(), span: span.clone() };
     let mut driver = Driver::new(node, shared.clone(), Box::new(dialler), stop, accepted_links);
     let (written, from_store) = mpsc::unbounded_channel();

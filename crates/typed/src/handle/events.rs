@@ -5,9 +5,6 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
 use process_hub_core::Phase;
-use process_hub_core::hook::{HookEvent, HookKind};
-use process_hub_core::id::Member;
-use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc};
 
 use crate::handle::Pending;
@@ -15,27 +12,7 @@ use crate::runtime::wait::unless;
 use crate::runtime::watch;
 use crate::shared::Command;
 use crate::shared::error::Closed;
-
-/// An event in a hub on this node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum HubEvent {
-    /// An event of the sort that hook handlers receive, such as a node joining or a child failing to start.
-    Hook(HookEvent),
-    /// The hub's membership has changed. These are the current members, this node included, sorted by name.
-    View(Vec<Member>),
-    /// A hook handler panicked, timed out, or returned an invalid spec; it stays registered.
-    HandlerFailed {
-        /// The kind of event that the handler is registered for.
-        kind: HookKind,
-        /// The handler's id.
-        id: SmolStr,
-        /// Why the handler failed.
-        why: SmolStr,
-    },
-    /// This many events were dropped because this receiver was slow: read the registry again.
-    Lagged(u64),
-}
+use crate::shared::hub_event::HubEvent;
 
 /// A receiver of the [`HubEvent`]s that occur after its creation. It is also a `Stream`.
 #[cfg_attr(not(doctest), doc = include_str!("../examples/events.md"))]

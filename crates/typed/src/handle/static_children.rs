@@ -12,10 +12,10 @@ use process_hub_core::id::ChildId;
 use process_hub_core::request::{ChildFailure, GetOrStartError, StartOptions, StartOutcome};
 use process_hub_core::spec::{ChildSpec, Restart};
 
-use crate::handle::events::HubEvent;
 use crate::layer::{Layer, Symptom};
 use crate::runtime::wait::unless;
 use crate::shared::error::Closed;
+use crate::shared::hub_event::HubEvent;
 use crate::shared::{Hub, ask, await_answer, submit};
 
 // Finding `static_child_failing` (error): while a node repeats the start of a

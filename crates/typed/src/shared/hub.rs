@@ -14,7 +14,6 @@ use tokio::sync::{broadcast, mpsc};
 
 use crate::child::kinds::Kinds;
 use crate::child::resources::Resources;
-use crate::handle::events::HubEvent;
 use crate::instance::direct::Routes;
 use crate::instance::direct::remote::Remote;
 use crate::instance::direct::watchdog::Watchdog;
@@ -23,6 +22,7 @@ use crate::runtime::AnyRuntime;
 use crate::runtime::watch;
 use crate::shared::distributor::AnyDistributor;
 use crate::shared::hooks::Hooks;
+use crate::shared::hub_event::HubEvent;
 use crate::shared::view::ReadView;
 use crate::shared::{ChildReport, Command, NodeShared, Report};
 

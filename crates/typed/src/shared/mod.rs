@@ -7,6 +7,7 @@ pub(crate) mod distributor;
 pub(crate) mod error;
 pub(crate) mod hooks;
 mod hub;
+pub(crate) mod hub_event;
 mod monitor;
 mod node;
 pub(crate) mod options;

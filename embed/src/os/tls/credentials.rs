@@ -16,8 +16,6 @@ use super::files::Stamp;
 pub use super::files::{Configs, stamp};
 use super::{Identity, TlsError, TlsFiles};
 
-const LOG: &str = "process_hub_tcp::tls";
-
 /// The ALPN identifier of the protocol inside TLS.
 pub(super) const ALPN: &[u8] = b"processhub/1";
 /// The label under which both ends export a value unique to their TLS session (the channel binding of RFC 9266).
@@ -137,13 +135,12 @@ impl Credentials {
             match read {
                 Ok(read) => {
                     *loaded = read;
-                    crate::log::info!(target: LOG, "the files for TLS were reloaded");
+                    crate::log::info!("the files for TLS were reloaded");
                 }
                 Err(error) => {
                     let complaint = error.to_string();
                     if loaded.logged_error != complaint {
                         crate::log::warn!(
-                            target: LOG,
                             error = error.to_string(),
                             "the files for TLS have changed and cannot be used: keeping the previous ones"
                         );
@@ -175,7 +172,7 @@ impl Credentials {
 
         loaded.warned_at = Some(now);
         let path = self.files.certificate.display();
-        crate::log::warn!(target: LOG, "the certificate in {path} {when}: replace it, no restart is needed");
+        crate::log::warn!("the certificate in {path} {when}: replace it, no restart is needed");
     }
 }
 

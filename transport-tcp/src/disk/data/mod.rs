@@ -23,8 +23,6 @@ use process_hub_typed::saved::{
 use self::states::States;
 use crate::disk::private::{self, TEMP_SUFFIX};
 
-const LOG: &str = "process_hub_tcp::data";
-
 /// The capacity of the writer thread's queue, counted in `SavedPart`s: pieces of a save, of about 200 KiB each.
 const MAX_QUEUED_PARTS: usize = 32;
 /// The extension of saved files. `TEMP_SUFFIX` is appended to it while a file is being written.
@@ -335,10 +333,10 @@ impl Writer {
         let dir = &self.dir;
         if let Some(error) = error {
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
-                crate::log::error!(target: LOG, ?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
+                crate::log::error!(?dir, %hub, error = error.to_string(), times, "the hub is not saved; retrying");
             }
         } else if is_saved && let Some(lasted) = self.log_backoffs.get_mut(hub).and_then(|trouble| trouble.over(now)) {
-            crate::log::info!(target: LOG, ?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
+            crate::log::info!(?dir, %hub, seconds = lasted.as_secs(), "the hub is saved again");
         }
     }
 

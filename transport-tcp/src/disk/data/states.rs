@@ -16,8 +16,6 @@ use process_hub_typed::saved::{SavedState, SavedStateStore, StateFile, StateFile
 use super::{DataDirError, check_file_identity, file_name, join_writer, lock_mutex};
 use crate::disk::private;
 
-const LOG: &str = "process_hub_tcp::data::states";
-
 /// The extension of state files.
 pub(super) const EXTENSION: &str = super::files::STATE;
 
@@ -135,7 +133,6 @@ fn write_last_node_file(dir: &Path, hub: &HubId, seeds: Option<&str>) {
     };
     if let Err(error) = written {
         crate::log::warn!(
-            target: LOG,
             ?path,
             error = error.to_string(),
             "after a restart, the finding `peers_missing` may be wrong: repair the disk"

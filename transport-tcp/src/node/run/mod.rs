@@ -31,8 +31,6 @@ pub(super) use self::times::StopTimes;
 use super::NodeBuilder;
 use super::error::StartError;
 
-const LOG: &str = "process_hub_tcp::node";
-
 /// The exit status of a Rust program whose `main` panics.
 const PANIC_STATUS: i32 = 101;
 
@@ -181,7 +179,7 @@ async fn await_balancers<E>(
         return Ok(());
     }
 
-    crate::log::info!(target: LOG, ?delay, "stopping: the probes fail, and load balancers get time to switch");
+    crate::log::info!(?delay, "stopping: the probes fail, and load balancers get time to switch");
     let keep_serving = async {
         service.ended().await;
         std::future::pending().await
@@ -189,7 +187,7 @@ async fn await_balancers<E>(
     tokio::select! {
         biased;
         why = signals.urgent(node) => {
-            crate::log::warn!(target: LOG, why, "the service is dropped at a second signal, so requests may fail");
+            crate::log::warn!(why, "the service is dropped at a second signal, so requests may fail");
             Err(Hurried)
         }
         () = sleep(delay) => Ok(()),
@@ -214,7 +212,7 @@ async fn await_open_requests<E>(
         _ = signals.urgent(node) => "a second signal has arrived",
         () = sleep(grace) => "it has not returned within its `service_grace`; end the server and its endless responses at `node.stop_signal()`",
     };
-    crate::log::warn!(target: LOG, ?grace, "the service is dropped, and its open requests may be cut off: {cause}");
+    crate::log::warn!(?grace, "the service is dropped, and its open requests may be cut off: {cause}");
 }
 
 /// Without a log, a forgotten `handover` loses states without a word.

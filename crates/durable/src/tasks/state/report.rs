@@ -129,7 +129,7 @@ impl Reporter {
             Note::AlarmFailed(name, error) => {
                 meters.count(Count::AlarmFailures);
                 if let Some(times) = self.times(Problem::Alarm, now) {
-                    crate::log::warn!(target: LOG, %hub, kind, id, alarm = name.as_str(), error, times, "an alarm has failed, and will fire again");
+                    crate::log::warn!(%hub, kind, id, alarm = name.as_str(), error, times, "an alarm has failed, and will fire again");
                 }
             }
             Note::Retries(_, _, ..REPEATEDLY, _) => {}
@@ -160,7 +160,7 @@ impl Reporter {
                 }
 
                 if let Some(times) = self.times(Problem::Record, now) {
-                    crate::log::error!(target: LOG, %hub, kind, id, error, times, "a durable child cannot be loaded");
+                    crate::log::error!(%hub, kind, id, error, times, "a durable child cannot be loaded");
                 }
             }
             Note::NearlyFull(problem) => {
@@ -171,7 +171,7 @@ impl Reporter {
                 report("record_nearly_full", RECORD_LASTS, &format!("is more than half full: {part}"), remedy);
 
                 if let Some(times) = self.times(Problem::NearlyFull, now) {
-                    crate::log::warn!(target: LOG, %hub, kind, id, problem, times, "the record of a durable child is more than half full");
+                    crate::log::warn!(%hub, kind, id, problem, times, "the record of a durable child is more than half full");
                 }
             }
             Note::KeyReused => meters.count(Count::ReusedKeys),
@@ -180,7 +180,7 @@ impl Reporter {
                 if let Some(times) = self.times(Problem::Send, now) {
                     let to_kind = to.kind.as_str();
                     let to_id = to.id.as_str();
-                    crate::log::warn!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message has not taken effect, and will be sent again");
+                    crate::log::warn!(%hub, kind, id, to_kind, to_id, error, times, "a message has not taken effect, and will be sent again");
                 }
             }
             Note::Parked(to, error) => {
@@ -188,7 +188,7 @@ impl Reporter {
                 if let Some(times) = self.times(Problem::Parked, now) {
                     let to_kind = to.kind.as_str();
                     let to_id = to.id.as_str();
-                    crate::log::error!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
+                    crate::log::error!(%hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
                 }
             }
             Note::Rejected => meters.count(Count::Rejected),
@@ -201,7 +201,7 @@ impl Reporter {
                 report("messages_dropped", RECORD_LASTS, &format!("has dropped a message, because {cause}"), remedy);
 
                 if let Some(times) = self.times(Problem::Dropped, now) {
-                    crate::log::error!(target: LOG, %hub, kind, id, cause, times, "a rejected message is dropped");
+                    crate::log::error!(%hub, kind, id, cause, times, "a rejected message is dropped");
                 }
             }
             Note::Request(name, mishap, error) => {
@@ -232,17 +232,17 @@ impl Reporter {
                 }
 
                 if let Some(times) = lock(&self.mishaps)[*mishap as usize].happened(now) {
-                    crate::log::warn!(target: LOG, %hub, kind, id, request = name.as_str(), error, times, "{text}");
+                    crate::log::warn!(%hub, kind, id, request = name.as_str(), error, times, "{text}");
                 }
             }
             Note::RolledBack(cause) => {
                 if let Some(times) = self.times(Problem::RolledBack, now) {
-                    crate::log::warn!(target: LOG, %hub, kind, id, cause, times, "a turn without a caller was rolled back, and is not repeated");
+                    crate::log::warn!(%hub, kind, id, cause, times, "a turn without a caller was rolled back, and is not repeated");
                 }
             }
             Note::ReportFailed(error) => {
                 if let Some(times) = self.times(Problem::Report, now) {
-                    crate::log::warn!(target: LOG, %hub, kind, id, error, times, "a child has failed to handle its parked message");
+                    crate::log::warn!(%hub, kind, id, error, times, "a child has failed to handle its parked message");
                 }
             }
         }
@@ -260,7 +260,7 @@ impl Reporter {
         let Some(error) = error else { return };
         self.store_failed(now, "reads", error);
         if let Some(times) = self.times(Problem::Read, now) {
-            crate::log::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a read from the store has failed");
+            crate::log::warn!(hub = %self.hub, error = error.to_string(), times, "a read from the store has failed");
         }
     }
 
@@ -271,7 +271,7 @@ impl Reporter {
                 self.meters[address.kind].count(Count::WriteFailures);
                 self.store_failed(now, "writes", error);
                 if let Some(times) = self.times(Problem::Write, now) {
-                    crate::log::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a write to the store has failed");
+                    crate::log::warn!(hub = %self.hub, error = error.to_string(), times, "a write to the store has failed");
                 }
             }
         }
@@ -316,7 +316,7 @@ impl Reporter {
             let kind = self.names[address.kind];
             let id = address.id.as_str();
             let cause = misfit_cause(problem);
-            crate::log::warn!(target: LOG, %hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
+            crate::log::warn!(%hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
         }
 
         let text = format!("{problem}; the child's node probably runs another release: try again after the rollout");
@@ -337,7 +337,7 @@ impl Reporter {
         //   [a label retires](../durable/recipe-state.md#remove-a-field)
         vitals.report(now, ERASED_LASTS, Symptom::new("values_erased", kind, &problem, remedy));
         if let Some(times) = lock(erased).happened(now) {
-            crate::log::warn!(target: LOG, %hub, kind, id, part, times, remedy, "a turn erases a value that this release does not know");
+            crate::log::warn!(%hub, kind, id, part, times, remedy, "a turn erases a value that this release does not know");
         }
     }
 
@@ -354,7 +354,7 @@ impl Reporter {
             Symptom::new("fields_unknown", kind, &format!("{kind} `{id}` is refused, since {problem}"), remedy);
         self.vitals.report(now, RECORD_LASTS, symptom);
         if let Some(times) = self.times(Problem::Erasure, now) {
-            crate::log::error!(target: LOG, %hub, kind, id, problem, remedy, times, "a durable child refuses its turns");
+            crate::log::error!(%hub, kind, id, problem, remedy, times, "a durable child refuses its turns");
         }
     }
 
@@ -406,8 +406,6 @@ impl Metered<'_> {
 
 #[cfg(feature = "metrics")]
 use process_hub_typed::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
-
-const LOG: &str = "process_hub_durable::driver::report";
 
 #[cfg(feature = "metrics")]
 struct Meters {

@@ -8,8 +8,6 @@ use smol_str::format_smolstr;
 
 use crate::shared::{Hub, OnBlocked};
 
-const LOG: &str = "process_hub::driver::blocked";
-
 /// The maximum number of blocked instances that are logged individually. A higher number suggests an overloaded
 /// runtime, so beyond this limit a line is logged only each time the number doubles.
 const MAX_LOGGED: usize = 64;
@@ -24,7 +22,6 @@ impl BlockedInstances {
         let blocked = self.0.len() + 1;
         if blocked <= MAX_LOGGED || blocked.is_power_of_two() {
             crate::log::error!(
-                target: LOG,
                 hub = %hub.id(), %id, sequence, blocked,
                 "a child blocks its thread, or the runtime is overloaded: it has not ended in time, and {}. Move blocking work to a thread of its own",
                 consequence(hub)
@@ -37,7 +34,7 @@ impl BlockedInstances {
     pub(super) fn ended(&mut self, hub: &Hub, sequence: u64) {
         let Some(id) = self.0.remove(&sequence) else { return };
         if self.0.len() < MAX_LOGGED {
-            crate::log::info!(target: LOG, hub = %hub.id(), %id, sequence, "a blocked child has ended");
+            crate::log::info!(hub = %hub.id(), %id, sequence, "a blocked child has ended");
         }
     }
 

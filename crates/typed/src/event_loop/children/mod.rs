@@ -47,13 +47,13 @@ use crate::event_loop::children::blocked::BlockedInstances;
 use crate::event_loop::children::takeovers::Takeovers;
 use crate::event_loop::id_map::IdMap;
 use crate::event_loop::reporting::cut_off::{CutOff, Work};
-use crate::handle::events::HubEvent;
 use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
 use crate::instance::{Job, KILLED_EARLY};
 use crate::runtime::AnyRuntime;
 use crate::runtime::wakeups::Wakeups;
 use crate::shared::hooks::Dispatcher;
+use crate::shared::hub_event::HubEvent;
 use crate::shared::{Hub, OnBlocked, Report};
 
 /// All instances that have not ended, keyed by hub and sequence number, and the deadlines of the instances that are

@@ -8,7 +8,7 @@ use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::Target;
 
 use super::{Children, HubInstances};
-use crate::event_loop::{Driver, LOG};
+use crate::event_loop::Driver;
 use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::Envelope;
 use crate::shared::Awaited;
@@ -26,7 +26,7 @@ impl Driver {
 
         let error = SelfWait { id };
         if shared.is_first_warning("self_wait", kind.as_str()) {
-            crate::log::warn!(target: LOG, %hub, id = %error.id, "{error}");
+            crate::log::warn!(%hub, id = %error.id, "{error}");
         }
         Some(error)
     }

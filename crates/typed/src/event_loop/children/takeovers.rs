@@ -18,8 +18,6 @@ use crate::child::StartCause;
 use crate::event_loop::Driver;
 use crate::instance::Job;
 
-const LOG: &str = "process_hub::driver::takeovers";
-
 /// The lost nodes of one hub, and the instances that wait for them.
 #[derive(Debug, Default)]
 pub(super) struct Takeovers {
@@ -98,7 +96,7 @@ impl Takeovers {
     pub(super) fn delay_start(&mut self, job: Job, node: NodeId, delay: Duration) -> Option<Job> {
         let Some(loss) = self.lost.get_mut(&node) else { return Some(job) };
         if !std::mem::replace(&mut loss.is_logged, true) {
-            crate::log::info!(target: LOG, hub = %job.hub.id(), %node, ?delay, "children wait for their lost node before they start here");
+            crate::log::info!(hub = %job.hub.id(), %node, ?delay, "children wait for their lost node before they start here");
         }
 
         let until = loss.at + delay;

@@ -11,8 +11,6 @@ use smol_str::SmolStr;
 use crate::event_loop::Driver;
 use crate::shared::Hub;
 
-const LOG: &str = "process_hub::driver::unfit";
-
 /// Why this node cannot run a spec.
 pub(crate) enum Unfit {
     Unreadable(SmolStr),
@@ -48,7 +46,7 @@ impl Driver {
         if spec.requires.is_empty()
             && let Some(times) = self.unreadable_spec_backoff.happened(now)
         {
-            crate::log::warn!(target: LOG, %hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
+            crate::log::warn!(%hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
         }
 
         self.follow_ups

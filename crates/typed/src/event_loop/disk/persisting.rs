@@ -17,8 +17,6 @@ use crate::observe::log_backoff::Trouble;
 use crate::runtime::AnyRuntime;
 use crate::saved::{SavedStateStore, StateWrite, Store, WriteResult};
 
-const LOG: &str = "process_hub::driver::persisting";
-
 /// How long a node that is shutting down waits for a write that is still in progress and has not failed.
 const LAST_WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -52,7 +50,7 @@ impl Persister {
     pub(crate) fn load(&self, hub: &HubId, me: &NodeId) -> Input {
         let last = self.store.0.states().and_then(|states| states.load_state(hub));
         if let Some(by) = last.as_ref().map(|state| &state.by().node).filter(|by| *by != me) {
-            crate::log::warn!(target: LOG, %hub, %by, "ignoring the hub's saved state, because a node of another name wrote it");
+            crate::log::warn!(%hub, %by, "ignoring the hub's saved state, because a node of another name wrote it");
         }
         Input::Disk { hub: hub.clone(), last: last.map(Box::new) }
     }
@@ -77,7 +75,7 @@ impl Persister {
             }
 
             if let Some(times) = self.log_backoffs.entry(hub.clone()).or_default().happened(now) {
-                crate::log::error!(target: LOG, %hub, error = with_causes(&error, MAX_LEN), times, "the hub's state is not saved; retrying");
+                crate::log::error!(%hub, error = with_causes(&error, MAX_LEN), times, "the hub's state is not saved; retrying");
             }
             return None;
         }
@@ -86,7 +84,7 @@ impl Persister {
             self.unconfirmed.remove(&hub);
         }
         if let Some(lasted) = self.log_backoffs.get_mut(&hub).and_then(|trouble| trouble.over(now)) {
-            crate::log::info!(target: LOG, %hub, seconds = lasted.as_secs(), "the hub's state is saved again");
+            crate::log::info!(%hub, seconds = lasted.as_secs(), "the hub's state is saved again");
         }
 
         Some(Input::Persisted { hub, number })
@@ -112,7 +110,7 @@ impl Persister {
                 }
                 Due::LogHang => {
                     if self.log_backoffs.entry(hub.clone()).or_default().happened(now).is_some() {
-                        crate::log::error!(target: LOG, %hub, "the hub's state is not saved: its disk hangs, or is too slow");
+                        crate::log::error!(%hub, "the hub's state is not saved: its disk hangs, or is too slow");
                     }
                 }
             }
@@ -139,7 +137,7 @@ impl Persister {
         }
 
         for hub in self.unconfirmed.keys() {
-            crate::log::error!(target: LOG, %hub, "the hub's last state is not saved: this node restarts from an earlier one");
+            crate::log::error!(%hub, "the hub's last state is not saved: this node restarts from an earlier one");
         }
     }
 }

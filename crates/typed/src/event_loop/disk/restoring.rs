@@ -14,8 +14,6 @@ use crate::event_loop::disk::saving::Answer;
 use crate::event_loop::{Caller, Driver};
 use crate::shared::error::SaveError;
 
-const LOG: &str = "process_hub::driver::restoring";
-
 /// The restores under way.
 pub(crate) type Restores = LiteMap<HubId, Restore>;
 
@@ -67,7 +65,7 @@ impl Driver {
             }
 
             if self.saver.as_mut().is_some_and(|saver| saver.open(hub.clone())) && restore.children > 0 {
-                crate::log::info!(target: LOG, %hub, children = restore.children, "restored what was saved");
+                crate::log::info!(%hub, children = restore.children, "restored what was saved");
             }
         }
 
@@ -79,7 +77,7 @@ impl Driver {
     /// Keeps the saved data of a hub from being overwritten, and logs that once.
     pub(crate) fn restore_failed(&mut self, hub: HubId, error: &dyn Display) {
         let Some(saver) = self.saver.as_mut().filter(|saver| !saver.is_unrestored(&hub)) else { return };
-        crate::log::error!(target: LOG, %hub, error = error.to_string(), "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
+        crate::log::error!(%hub, error = error.to_string(), "the saved data could not be restored completely; it is left unchanged, and saving is off: stop the node, move the hub's data away or put a copy in its place, and start it again");
         saver.set_unrestored(hub);
     }
 

@@ -14,8 +14,6 @@ use crate::runtime::AnyRuntime;
 use crate::saved::{Outcome, Store};
 use crate::shared::error::SaveError;
 
-const LOG: &str = "process_hub::driver::saving";
-
 /// The delay before retrying a part that the store had no room for.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// After each part, the saver pauses for this multiple of the time that the part took, to limit its share of the
@@ -184,7 +182,7 @@ impl Saver {
             let Some(hub) = node.hub(id) else { continue };
             while !kept.try_flush(hub, &self.store, runtime.now()) {
                 if runtime.now() >= until {
-                    crate::log::error!(target: LOG, hub = %id, "the last changes are not saved, for the disk is too slow, full or lost: if all nodes end now, they come back without these");
+                    crate::log::error!(hub = %id, "the last changes are not saved, for the disk is too slow, full or lost: if all nodes end now, they come back without these");
                     break;
                 }
                 runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
@@ -259,7 +257,7 @@ impl HubSaveState {
         if outcome != Outcome::Pending {
             self.stalled_since = None;
             if outcome == Outcome::Written && std::mem::take(&mut self.hang_logged) {
-                crate::log::info!(target: LOG, %hub, "the hub is saved again");
+                crate::log::info!(%hub, "the hub is saved again");
             }
             return;
         }
@@ -274,7 +272,7 @@ impl HubSaveState {
             under_way.started_at = now;
         }
         if !std::mem::replace(&mut self.hang_logged, true) {
-            crate::log::error!(target: LOG, %hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
+            crate::log::error!(%hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
         }
     }
 

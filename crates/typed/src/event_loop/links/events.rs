@@ -7,8 +7,6 @@ use process_hub_core::{DialFailure, Lane, Time};
 use crate::event_loop::{Driver, LIVENESS_PERIOD};
 use crate::links::{Dialled, Opened, SessionEvent};
 
-const LOG: &str = "process_hub::driver::link_events";
-
 impl Driver {
     pub(crate) fn handle_session_event(&mut self, now: Time, event: SessionEvent) {
         match event {
@@ -42,7 +40,7 @@ impl Driver {
             }
             SessionEvent::DialFailed { addr, reason } => self.handle(now, Input::Link(reason.event(addr))),
             SessionEvent::Search(event) => self.search_event(now, event),
-            SessionEvent::NotListening => crate::log::error!(target: LOG, "no more links are accepted"),
+            SessionEvent::NotListening => crate::log::error!("no more links are accepted"),
         }
     }
 
@@ -111,7 +109,7 @@ impl Driver {
         }
 
         self.shared.stats.links_up.increment();
-        crate::log::info!(target: LOG, peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
+        crate::log::info!(peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
 
         // The first frame confirms to the peer that this node keeps the link.
         self.links.send(&member, Lane::Probe, Packet::KEEPALIVE);
@@ -121,7 +119,7 @@ impl Driver {
     /// Logs and counts a closed link, and reports it to the core after the current step.
     pub(crate) fn link_down(&mut self, member: Member, why: &str) {
         self.shared.stats.links_down.increment();
-        crate::log::info!(target: LOG, peer = %member, why, "link down");
+        crate::log::info!(peer = %member, why, "link down");
         self.follow_ups.push_back(Input::Link(LinkEvent::Down { member }));
     }
 }

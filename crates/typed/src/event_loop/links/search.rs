@@ -7,8 +7,6 @@ use process_hub_core::id::Addr;
 use crate::event_loop::Driver;
 use crate::shared::error::NodeFailure;
 
-const LOG: &str = "process_hub::driver::name_conflict";
-
 impl Driver {
     /// Reports that the seeds are not resolved yet. Call this before any hub is opened.
     pub(crate) fn begin_search(&mut self, seeds: &[Addr]) {
@@ -31,7 +29,7 @@ impl Driver {
             && !self.stopping
         {
             let failure = NodeFailure::NameTaken { node: self.shared.member.node.clone(), addr: addr.clone() };
-            crate::log::error!(target: LOG, "{failure}");
+            crate::log::error!("{failure}");
             let _ = self.shared.failure.set(failure);
             self.stopping = true;
         }

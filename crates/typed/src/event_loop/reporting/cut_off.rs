@@ -8,7 +8,7 @@ use process_hub_core::Time;
 use process_hub_core::driver::Input;
 use process_hub_core::id::{ChildId, HubId};
 
-use crate::event_loop::{Driver, LOG};
+use crate::event_loop::Driver;
 use crate::layer::Symptom;
 
 const FINDING_TTL: Duration = Duration::from_secs(3_600);
@@ -66,7 +66,7 @@ impl Driver {
         };
 
         if shared.is_first_warning(check, kind.as_str()) {
-            crate::log::warn!(target: LOG, %hub, %id, %kind, "{message}: {remedy}");
+            crate::log::warn!(%hub, %id, %kind, "{message}: {remedy}");
         }
         let symptom = Symptom::new(check, kind.as_str(), &message, remedy);
         shared.timing.vitals.report(now, FINDING_TTL, symptom);

@@ -13,8 +13,6 @@ use tokio::sync::oneshot;
 use crate::event_loop::{Caller, Driver};
 use crate::layer::Symptom;
 
-const LOG: &str = "process_hub::driver::leave";
-
 const LOSS_FINDING_TTL: Duration = Duration::from_secs(3_600);
 
 impl Driver {
@@ -31,7 +29,7 @@ impl Driver {
                 .hubs()
                 .filter(|core| hub.as_ref().is_none_or(|hub| *hub == core.config().id));
             for needed in hubs.filter_map(Hub::needed_for_quorum) {
-                crate::log::warn!(target: LOG, hub = %needed.hub, "this leave ends a quorum, and all of the hub's children stop: {needed}");
+                crate::log::warn!(hub = %needed.hub, "this leave ends a quorum, and all of the hub's children stop: {needed}");
             }
         }
 
@@ -41,7 +39,7 @@ impl Driver {
     /// Reports the account of a node that has left, whose own findings have ended with it.
     pub(crate) fn report_peer_loss(&self, now: Time, hub: &HubId, node: &NodeId, account: LeaveAccount) {
         let Some(handle) = self.children.hub(hub) else { return };
-        crate::log::warn!(target: LOG, %hub, peer = %node, "a node has left with a loss: {account}");
+        crate::log::warn!(%hub, peer = %node, "a node has left with a loss: {account}");
 
         let message = format!("{node} has left with a loss: {account}");
         let remedy = if account.is_failure() {
@@ -86,7 +84,7 @@ impl Driver {
             } else {
                 ", so they must be started again"
             };
-            crate::log::warn!(target: LOG, %hub, children, "children have ended with this node: no other node of the hub stays{next}");
+            crate::log::warn!(%hub, children, "children have ended with this node: no other node of the hub stays{next}");
         }
     }
 }

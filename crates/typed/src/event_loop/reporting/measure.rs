@@ -16,9 +16,7 @@ use crate::observe::stats::METRICS;
 use crate::observe::timing::label;
 
 const REPORT_PERIOD: Duration = Duration::from_secs(1);
-/// A recorder may filter by this target, so it does not follow the module's path.
-const TARGET: &str = "process_hub::event_loop::measure";
-const METADATA: Metadata<'_> = Metadata::new(TARGET, Level::INFO, Some(TARGET));
+const METADATA: Metadata<'_> = Metadata::new(module_path!(), Level::INFO, Some(module_path!()));
 
 /// The metrics that were last reported. Needed to turn totals into increments, and to zero the gauges that disappear.
 #[derive(Default)]

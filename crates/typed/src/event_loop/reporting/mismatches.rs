@@ -10,8 +10,6 @@ use process_hub_core::{Mismatch, NotTaking, Time};
 use crate::event_loop::Driver;
 use crate::observe::log_backoff::Trouble;
 
-const LOG: &str = "process_hub::driver::mismatches";
-
 /// How often the driver checks for mismatches.
 const CHECK_PERIOD: Duration = Duration::from_secs(1);
 /// How long other nodes may take to open a hub.
@@ -61,7 +59,7 @@ impl Driver {
 
         for ((hub, peer), mut trouble) in former {
             if trouble.over(now).is_some() {
-                crate::log::info!(target: LOG, %hub, %peer, "the node's settings of this hub no longer conflict");
+                crate::log::info!(%hub, %peer, "the node's settings of this hub no longer conflict");
             }
         }
     }
@@ -80,7 +78,6 @@ impl Driver {
             let mut log_at = former.remove(hub).unwrap_or(Some(now + OPENING_TIME));
             if log_at.take_if(|at| *at <= now).is_some() {
                 crate::log::warn!(
-                    target: LOG,
                     %hub, %peer,
                     "no other node runs this hub, so its children cannot move: unless that is meant, compare the hub's name on the nodes"
                 );
@@ -94,7 +91,6 @@ fn log(hub: &HubId, mismatch: &Mismatch) {
     let peer = &mismatch.member;
     let settings: Vec<&str> = mismatch.fields.iter().map(|(name, ..)| name.as_str()).collect();
     crate::log::error!(
-        target: LOG,
         %hub, %peer, settings = settings.join(" "),
         "the nodes do not share this hub, and neither takes over the other's children: {}. One of them lacks a custom strategy: restart it with the settings of the other",
         mismatch.words()

@@ -12,8 +12,6 @@ use process_hub_core::{Hub, LastCopies, Lock, NotReady, Phase, Time};
 use crate::event_loop::Driver;
 use crate::observe::log_backoff::Trouble;
 
-const LOG: &str = "process_hub::driver::quorum";
-
 /// How often the driver polls the quorums. Polling is needed because the core emits no effect when a joining node
 /// appears, or when a node's intention to leave changes.
 const POLL_PERIOD: Duration = Duration::from_millis(200);
@@ -130,13 +128,13 @@ impl LogBackoffs {
         let is_restarting = back_off.is_none() && matches!(lock, Lock::Restarting(_));
         if is_restarting && lasted < longest_restart_wait(core.config()) {
             if log.waits.happened(now).is_some() {
-                crate::log::info!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy());
+                crate::log::info!(%hub, cause, "the hub is still locked: {lock}; {}", lock.remedy());
             }
         } else if log.warnings.happened(now).is_some() {
             match back_off {
-                Some(why) => crate::log::warn!(target: LOG, %hub, cause, "{why}"),
+                Some(why) => crate::log::warn!(%hub, cause, "{why}"),
                 None => {
-                    crate::log::warn!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy())
+                    crate::log::warn!(%hub, cause, "the hub is still locked: {lock}; {}", lock.remedy())
                 }
             }
         }
@@ -149,7 +147,6 @@ impl LogBackoffs {
         };
         if self.leave.get_or_insert_default().happened(now).is_some() {
             crate::log::warn!(
-                target: LOG,
                 hub = %needed.hub,
                 "the node waits to leave, and keeps serving: {needed}; {}",
                 if needed.unanswered.is_empty() {
@@ -169,7 +166,6 @@ impl LogBackoffs {
         let (since, trouble) = self.no_target.get_or_insert_with(|| (now, Trouble::default()));
         if now.since(*since) >= NO_TARGET_GRACE && trouble.happened(now).is_some() {
             crate::log::warn!(
-                target: LOG,
                 hub = %last.hub,
                 "the leave waits for another node, and the children keep serving: {last}; let a node take children, or \
                  force the leave"
@@ -180,7 +176,7 @@ impl LogBackoffs {
     fn log_history(&mut self, now: Time, core: &Hub) {
         match core.crowded() {
             Some(crowded) if self.history.happened(now).is_some() => {
-                crate::log::warn!(target: LOG, hub = %core.config().id, "the hub remembers many nodes: {crowded}");
+                crate::log::warn!(hub = %core.config().id, "the hub remembers many nodes: {crowded}");
             }
             Some(_) => {}
             None => self.history = Trouble::default(),

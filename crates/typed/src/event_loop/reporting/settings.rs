@@ -15,8 +15,6 @@ use smol_str::SmolStr;
 use crate::event_loop::Driver;
 use crate::observe::log_backoff::Trouble;
 
-const LOG: &str = "process_hub::driver::settings";
-
 /// How often the driver polls the settings. The core emits no effect when another member's proposal changes.
 const POLL_PERIOD: Duration = Duration::from_millis(500);
 
@@ -61,14 +59,14 @@ impl SettingsMonitor {
             (steering.paused, "rebalancing is still paused in the hub, until `resume`"),
         ];
         for (_, text) in decisions.into_iter().filter(|(holds, _)| *holds) {
-            crate::log::warn!(target: LOG, %hub, "{text}");
+            crate::log::warn!(%hub, "{text}");
         }
 
         let (weight, labels) = &self.configured;
         let lasting = || me.labels.iter().filter(|label| !self.offered_labels.contains(*label));
         if me.weight != *weight || !lasting().eq(labels.iter()) {
             let labels = lasting().map(SmolStr::as_str).collect::<Vec<_>>().join(" ");
-            crate::log::warn!(target: LOG, %hub, weight = me.weight, labels, "an operator's weight or labels override this node's configuration");
+            crate::log::warn!(%hub, weight = me.weight, labels, "an operator's weight or labels override this node's configuration");
         }
     }
 
@@ -89,7 +87,6 @@ impl SettingsMonitor {
         };
 
         crate::log::warn!(
-            target: LOG,
             %hub,
             "an operator's order overrides this node's configuration ({text}): configure the nodes alike, or withdraw \
              it with `process-hub settings --unset`{risk}"
@@ -118,7 +115,7 @@ impl Driver {
             {
                 let mut trouble = former.remove(hub).unwrap_or_default();
                 if core.readiness().is_ok() && trouble.happened(now).is_some() {
-                    crate::log::warn!(target: LOG, %hub, "this node's settings wait ({}), because {why}", describe(fields));
+                    crate::log::warn!(%hub, "this node's settings wait ({}), because {why}", describe(fields));
                 }
                 self.settings_monitor.waiting.insert(hub.clone(), trouble);
             }

@@ -16,8 +16,6 @@ use crate::runtime::BoxFuture;
 use crate::runtime::wait::unless;
 use crate::{Hub, HubId, LeaveError, NodeHandle};
 
-const LOG: &str = "process_hub_admin::leaving::procedure";
-
 /// The preparations that a leave has made, and can take back.
 struct Preparations<'a> {
     options: &'a Options,
@@ -50,7 +48,7 @@ pub(super) async fn leave(
     mut forced: Option<BoxFuture<&'static str>>,
 ) -> Result<(), SignalLeaveError> {
     let node = &options.node;
-    crate::log::info!(target: LOG, why, "leaving: children move to other nodes, or end");
+    crate::log::info!(why, "leaving: children move to other nodes, or end");
 
     let terms = Terms {
         timeout: options.timeout,
@@ -103,11 +101,10 @@ pub(super) fn log_needed_time(options: &Options) {
     for (activity, needed) in ask_extensions(node, |extension, hub| extension.needed_deadline(hub)) {
         if options.has_custom_timeout && options.timeout < needed {
             let name = options.timeout_name;
-            crate::log::warn!(target: LOG, activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
+            crate::log::warn!(activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
         } else if !options.has_custom_timeout {
             let grace = time_to_wait(needed) + options.timeout + options.delay;
             crate::log::info!(
-                target: LOG,
                 activity,
                 ?grace,
                 "a leave waits for this activity: give the process this grace period, or set a timeout"
@@ -206,22 +203,22 @@ async fn attempt(node: &NodeHandle, deadline: Duration) -> Option<Stayed> {
 fn conclude(node: &NodeHandle, ended_quorums: &[HubId]) -> Result<(), SignalLeaveError> {
     // Only an account proves that nothing was lost.
     let Some(account) = node.leave_account() else {
-        crate::log::error!(target: LOG, "the node has ended before its leave was over");
+        crate::log::error!("the node has ended before its leave was over");
         return Err(SignalLeaveError::of_ended(node));
     };
 
     if !ended_quorums.is_empty() {
         let hubs = names(ended_quorums);
         let children = account.children();
-        crate::log::error!(target: LOG, hubs, children, "left, and ended a quorum: the other nodes stop their children too");
+        crate::log::error!(hubs, children, "left, and ended a quorum: the other nodes stop their children too");
         return Err(SignalLeaveError::QuorumEnded(ended_quorums.to_vec()));
     }
     if !account.is_failure() {
-        crate::log::info!(target: LOG, "left");
+        crate::log::info!("left");
         return Ok(());
     }
 
-    crate::log::error!(target: LOG, "left with a loss: {account}");
+    crate::log::error!("left with a loss: {account}");
     Err(match account.children() {
         0 => SignalLeaveError::CallbacksKilled(account.callbacks()),
         children => SignalLeaveError::ChildrenEnded(children),

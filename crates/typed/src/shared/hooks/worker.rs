@@ -17,13 +17,13 @@ use process_hub_core::spec::ChildSpec;
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
-use crate::handle::events::HubEvent;
 use crate::instance::{catch_panic, yield_now};
 use crate::layer::Symptom;
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 use crate::shared::hooks::table::discard;
 use crate::shared::hooks::{AnyEvent, Callback, HookHandler};
+use crate::shared::hub_event::HubEvent;
 
 /// The most events queued for slow handlers. Further ones are dropped and counted.
 pub(super) const MAX_QUEUED: usize = 65_536;

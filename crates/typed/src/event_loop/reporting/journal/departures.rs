@@ -8,7 +8,6 @@ use std::time::Duration;
 use process_hub_core::id::Member;
 use process_hub_core::{Hub, Phase, Time};
 
-use super::LOG;
 use crate::layer::Symptom;
 use crate::shared::HubShared;
 
@@ -42,12 +41,12 @@ impl Departures {
 
             // A leaving member that still had instances has not finished its leave.
             if phase != Phase::Ready && children == 0 {
-                crate::log::info!(target: LOG, %hub, %node, nodes, "a node has left the hub");
+                crate::log::info!(%hub, %node, nodes, "a node has left the hub");
                 continue;
             }
 
             crate::log::warn!(
-                target: LOG, %hub, %node, nodes, children,
+                %hub, %node, nodes, children,
                 "the hub has lost a node, which has crashed, stalled or been cut off: its children restart on other \
                  nodes, without the states that only that node had"
             );

@@ -5,8 +5,6 @@ use process_hub_core::config::Redundancy;
 use process_hub_core::id::{ChildId, HubId, NodeId};
 use process_hub_core::{Hub, StopReason};
 
-const LOG: &str = "process_hub::driver::journal::duplicates";
-
 /// The duplicates that have ended since the last log line.
 #[derive(Debug, Default)]
 pub(super) struct Duplicates {
@@ -46,7 +44,6 @@ impl Duplicates {
     pub(super) fn log(&mut self, hub: &HubId) {
         let Self { count, last: Some((id, also_on)) } = std::mem::take(self) else { return };
         crate::log::warn!(
-            target: LOG,
             %hub,
             children = count,
             %id,

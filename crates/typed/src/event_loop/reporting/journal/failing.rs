@@ -9,8 +9,6 @@ use process_hub_core::{Hub, Time};
 use super::seconds;
 use crate::observe::log_backoff::Trouble;
 
-const LOG: &str = "process_hub::driver::journal::failing";
-
 /// The most children whose failures are logged individually. Further ones probably fail for the same reason, and share
 /// one log line.
 const MAX_LOGGED: usize = 100;
@@ -53,14 +51,14 @@ impl FailingChildren {
         if spec.is_none() {
             // The hub has removed the child. A waiting caller receives the error, so log only unawaited starts.
             if self.unawaited_starts.remove(child) {
-                crate::log::warn!(target: LOG, hub = %id, id = %child, reason, "a child could not be started, and was removed");
+                crate::log::warn!(hub = %id, id = %child, reason, "a child could not be started, and was removed");
             }
             return;
         }
 
         if self.children.len() >= MAX_LOGGED && !self.children.contains_key(child) {
             if let Some(times) = self.overflow_backoff.happened(now) {
-                crate::log::warn!(target: LOG, hub = %id, id = %child, reason, times, "more children fail; this is the last of them");
+                crate::log::warn!(hub = %id, id = %child, reason, times, "more children fail; this is the last of them");
             }
             return;
         }
@@ -72,9 +70,9 @@ impl FailingChildren {
         let Some(times) = failure.log_backoff.happened(now) else { return };
         let kind = spec.map_or("", |spec| spec.kind.as_str());
         if had_started {
-            crate::log::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child has failed");
+            crate::log::warn!(hub = %id, id = %child, kind, reason, times, "a child has failed");
         } else {
-            crate::log::warn!(target: LOG, hub = %id, id = %child, kind, reason, times, "a child cannot be started");
+            crate::log::warn!(hub = %id, id = %child, kind, reason, times, "a child cannot be started");
         }
     }
 
@@ -109,7 +107,7 @@ impl FailingChildren {
 impl Failure {
     fn log_recovery(&mut self, now: Time, hub: &HubId, child: &ChildId, node: &NodeId) {
         if let Some(lasted) = self.log_backoff.over(now) {
-            crate::log::info!(target: LOG, %hub, id = %child, %node, seconds = seconds(lasted), "the child runs again");
+            crate::log::info!(%hub, id = %child, %node, seconds = seconds(lasted), "the child runs again");
         }
     }
 }

@@ -29,8 +29,6 @@ use crate::event_loop::reporting::journal::stalls::Stalls;
 use crate::observe::log_backoff::Trouble;
 use crate::shared::HubShared;
 
-const LOG: &str = "process_hub::driver::journal";
-
 /// How often the journal checks for finished moves and recovered children.
 const CHECK_PERIOD: Duration = Duration::from_millis(200);
 
@@ -159,11 +157,11 @@ impl Journal {
                 hub_log.moves(now).with_state += states;
             }
             HookEvent::PreNodeJoin { node } if node.node != me => {
-                crate::log::info!(target: LOG, hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
+                crate::log::info!(hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
             }
             // `record_view` logs a member that is gone. This one drains, or has begun to leave.
             HookEvent::PreNodeLeave { node } if node.node != me && hub.view().contains(node) => {
-                crate::log::info!(target: LOG, hub = %id, node = %node.node, nodes = hub.view().len(), "a node gives its children of the hub to others");
+                crate::log::info!(hub = %id, node = %node.node, nodes = hub.view().len(), "a node gives its children of the hub to others");
             }
             HookEvent::QuorumLost { members, needed } => {
                 hub_log.counts.quorum_losses += 1;
@@ -178,7 +176,7 @@ impl Journal {
                     (None, Some(lock)) => (Some(lock.code()), format!(": {lock}; {}", lock.remedy())),
                     (None, None) => (None, String::new()),
                 };
-                crate::log::warn!(target: LOG, hub = %id, nodes = members, needed, children, cause, "the hub is locked, and its children on this node end{why}");
+                crate::log::warn!(hub = %id, nodes = members, needed, children, cause, "the hub is locked, and its children on this node end{why}");
             }
             // Count only if the core's number of lost states has risen: the same event also reports a move that failed
             // without losing state.
@@ -188,11 +186,11 @@ impl Journal {
                 hub_log.last_loss = reason.clone();
             }
             HookEvent::SettingsChanged { fields } => {
-                crate::log::info!(target: LOG, hub = %id, "the hub's settings have changed: {}", super::settings::describe(fields));
+                crate::log::info!(hub = %id, "the hub's settings have changed: {}", super::settings::describe(fields));
             }
             // A node that leaves also unlocks without a quorum, once it has released its lease.
             HookEvent::QuorumRegained { members } if hub.phase() != Phase::Leaving => {
-                crate::log::info!(target: LOG, hub = %id, nodes = members, "the hub is unlocked: it has its quorum, and its children start");
+                crate::log::info!(hub = %id, nodes = members, "the hub is unlocked: it has its quorum, and its children start");
             }
             _ => {}
         }
@@ -213,7 +211,7 @@ impl Journal {
                 && !hub.is_stateless(&spec)
                 && hub_log.kinds_without_handover.insert(spec.kind.clone())
             {
-                crate::log::warn!(target: LOG, hub = %hub.config.id, kind = spec.kind.as_str(), "a kind has no handover, so its children move without their states: if they need them, give its macro the option `handover`");
+                crate::log::warn!(hub = %hub.config.id, kind = spec.kind.as_str(), "a kind has no handover, so its children move without their states: if they need them, give its macro the option `handover`");
             }
         }
     }
@@ -352,14 +350,14 @@ impl Journal {
     pub(crate) fn log_congested(&mut self, now: Time, peer: &Member) {
         self.congested_peers.retain(|_, trouble| !trouble.is_past(now));
         if let Some(times) = self.congested_peers.entry(peer.node.clone()).or_default().happened(now) {
-            crate::log::warn!(target: LOG, %peer, times, "the peer is slow: changes to it are dropped and repaired later");
+            crate::log::warn!(%peer, times, "the peer is slow: changes to it are dropped and repaired later");
         }
     }
 
     /// Logs that the congested send queue to `peer` has drained.
     pub(crate) fn log_drained(&mut self, now: Time, peer: &Member) {
         if let Some(lasted) = self.congested_peers.get_mut(&peer.node).and_then(|trouble| trouble.over(now)) {
-            crate::log::info!(target: LOG, %peer, seconds = seconds(lasted), "the peer keeps up again");
+            crate::log::info!(%peer, seconds = seconds(lasted), "the peer keeps up again");
         }
     }
 
@@ -452,7 +450,7 @@ impl HubLog {
                 .is_some_and(|spec| spec.restart == Restart::Permanent)
             && let Some(times) = self.self_stops.happened(now)
         {
-            crate::log::warn!(target: LOG, hub = %hub.config().id, id = id.as_str(), times, "a permanent child has stopped itself, and restarts: to let it end, give it the restart rule `transient`");
+            crate::log::warn!(hub = %hub.config().id, id = id.as_str(), times, "a permanent child has stopped itself, and restarts: to let it end, give it the restart rule `transient`");
         }
     }
 
@@ -465,7 +463,7 @@ impl HubLog {
     fn log_lost_states(&mut self, hub: &HubId) {
         let states = self.counts.lost_states - std::mem::replace(&mut self.logged_losses, self.counts.lost_states);
         if states > 0 {
-            crate::log::warn!(target: LOG, %hub, states, reason = %self.last_loss, "children have lost their states");
+            crate::log::warn!(%hub, states, reason = %self.last_loss, "children have lost their states");
         }
     }
 

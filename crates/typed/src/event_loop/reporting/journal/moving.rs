@@ -9,8 +9,6 @@ use process_hub_core::{Hub, Time};
 
 use super::seconds;
 
-const LOG: &str = "process_hub::driver::journal::moving";
-
 /// A batch of moves ends after this long without a move, if this node has nothing left to move, start or stop. The wait
 /// is needed because other nodes may be about to send more children.
 const BATCH_END_QUIET_PERIOD: Duration = Duration::from_secs(1);
@@ -84,7 +82,7 @@ impl MoveBatch {
         let took = self.last_move_at.since(self.started_at);
         let with_state = self.with_state;
         let seconds = seconds(took);
-        crate::log::info!(target: LOG, %hub, came, from, went, to, others, with_state, seconds, "children have moved");
+        crate::log::info!(%hub, came, from, went, to, others, with_state, seconds, "children have moved");
         Some(took)
     }
 }

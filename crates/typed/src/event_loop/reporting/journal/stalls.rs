@@ -9,8 +9,6 @@ use process_hub_core::driver::SearchEvent;
 use super::seconds;
 use crate::observe::log_backoff::Trouble;
 
-const LOG: &str = "process_hub::driver::journal::stalls";
-
 const STALL_THRESHOLD: Duration = SearchEvent::STALL;
 /// If a hub loses its quorum within this time after a stall, the log names the stall as the cause. The node needs a
 /// moment to notice that its peers have given up on it.
@@ -44,7 +42,6 @@ impl Stalls {
 
         if let Some(times) = self.log_backoff.happened(now) {
             crate::log::warn!(
-                target: LOG,
                 seconds = seconds(late),
                 times,
                 "this node has stalled, so others may take it for dead: look for CPU limits, swapping, a paused \
