@@ -21,7 +21,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - id: list
-        run: echo "steps=$(.ci/nightly --list | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
+        run: echo "steps=$(.ci/run list nightly | jq -Rnc '[inputs]')" >>"$GITHUB_OUTPUT"
 
   # Together, the steps exceed the time limit of one job.
   nightly:
@@ -32,4 +32,4 @@ jobs:
         step: ${{ fromJSON(needs.list.outputs.steps) }}
     uses: ./.github/workflows/script.yml
     with:
-      command: .ci/nightly ${{ matrix.step }}
+      command: .ci/run nightly ${{ matrix.step }}

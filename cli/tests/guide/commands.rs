@@ -70,8 +70,21 @@ fn cargo_commands_name_existing_targets() {
     }
 }
 
+/// Returns the tiers and the steps of `.ci/run`.
+fn tiers_and_steps() -> Vec<String> {
+    let mut names = Vec::new();
+    for row in read(".ci/table").lines().filter(|line| !line.starts_with('#')) {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        if let [tier, _, step, ..] = cells[..] {
+            names.extend([tier.to_owned(), step.to_owned()]);
+        }
+    }
+    names
+}
+
 #[test]
 fn scripts_and_their_steps_exist() {
+    let in_table = tiers_and_steps();
     for page in shell::pages() {
         let text = fs::read_to_string(&page).unwrap();
         for command in text
@@ -79,7 +92,8 @@ fn scripts_and_their_steps_exist() {
             .filter(|part| part.starts_with(".ci/") && *part != ".ci/")
         {
             let mut words = command.split(' ');
-            let script = read(words.next().unwrap());
+            let path = words.next().unwrap();
+            let script = read(path);
             // Stop at `cargo`: in `.ci/servers cargo ...`, the remaining words are a command for the script to run, not
             // names of its steps.
             let words = words.take_while(|word| *word != "cargo");
@@ -87,7 +101,10 @@ fn scripts_and_their_steps_exist() {
                 let defined = [format!("\n{step}() "), format!("\n{step}=(")]
                     .iter()
                     .any(|text| script.contains(text));
-                assert!(defined, "{}: {command}", page.display());
+                let has_row = path == ".ci/run" && in_table.iter().any(|name| name == step);
+                // `quick` takes a crate's folder.
+                let is_crate = command.starts_with(".ci/run quick ") && repository().join(step).is_dir();
+                assert!(defined || has_row || is_crate, "{}: {command}", page.display());
             }
         }
     }
