@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_admin::{AdminServer, Signals};
-use process_hub_core::MemberState;
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::request::ChildFailure;
+use process_hub_core::status::MemberState;
 use process_hub_durable::store::AnyStore;
 use process_hub_tcp::{Node, StartError, kinds};
 use process_hub_typed::{Hub, NodeHandle, StartNodeError};
@@ -350,7 +350,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
 async fn until_peer_joined(node: &NodeHandle, hub: &Hub) {
     let mut members = node.watch_members();
     let me = node.member().clone();
-    let other_is_up = |infos: &[process_hub_core::MemberInfo]| {
+    let other_is_up = |infos: &[process_hub_core::status::MemberInfo]| {
         infos.iter().any(|info| info.member != me && info.state == MemberState::Up)
     };
     if members.wait_for(other_is_up).await.is_err() {

@@ -18,9 +18,9 @@
 //! ```
 
 use clap::Args;
+use process_hub_core::__private::spell_out_stored;
 use process_hub_core::config::{
     ConfigError, Distribution, HubConfig, MembershipConfig, Migration, Partition, Redundancy, Synchronization,
-    spell_out_stored,
 };
 use process_hub_core::id::HubId;
 use toml::{Table, Value};

@@ -22,7 +22,8 @@ use process_hub_core::internals::{
     Batch, Hello, HubInput, HubMessage, Mark, Message, RowState, Snapshot, WireDot, WireEntry, WireMemory, WireRow,
 };
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{Attributes, Hub, Phase, Time};
+use process_hub_core::status::{Attributes, Phase};
+use process_hub_core::{Hub, Time};
 
 struct Counting;
 

@@ -64,17 +64,44 @@
 
 extern crate alloc;
 
-// Declared first, so that all later modules can use its macros.
+// The rooms, from top to bottom. A room imports from its own row and those below. `.ci/house-rules` counts the
+// exceptions, and their number may only fall.
+//
+// | room | holds |
+// |---|---|
+// | `status`, `__private` | re-exports only: the reports, and the items for the other crates |
+// | `testing` | aids for fuzzers and simulators |
+// | `node` | one step of a node, its leave and its links |
+// | `coordinator` | one step of a hub |
+// | `children` | requests, calls and monitors |
+// | `migration` | moves of children and their states |
+// | `placement` | homes and grants |
+// | `site` | this node's instances |
+// | `sync` | replication of the registry |
+// | `quorum`, `membership` | which side may serve, and who is a member |
+// | `step` | the output of one step |
+// | `registry` | the declared and the running children |
+// | `hashing` | rings and balancers |
+// | `wire` | messages and their bytes |
+// | `api` | the values that users and drivers share |
+// | `util` | maps, logs and macros |
+
+// Declared before the rooms, so that they can use its macros.
 #[macro_use]
 mod util;
 
-// The five topics of the design.
+// The five topics of the design. The blank lines keep rustfmt from sorting them.
 mod coordinator;
-pub mod hashing;
-mod migration;
-pub mod quorum;
+
 pub mod registry;
 
+pub mod hashing;
+
+pub mod quorum;
+
+mod migration;
+
+// The rooms that serve them.
 mod api;
 mod children;
 mod membership;
@@ -87,37 +114,15 @@ mod testing;
 pub mod wire;
 
 #[doc(hidden)]
-pub use api::host;
+pub mod __private;
+pub mod status;
+
 use api::time;
 pub use api::{config, driver, hook, id, metadata, monitor, request, saved, spec, steering, strategy};
-#[doc(hidden)]
-pub use children::calls::shortcut;
 pub use coordinator::Hub;
-pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason};
-pub use membership::peers::departure::{NeededForQuorum, Stayed};
-pub use membership::peers::forget::Crowded;
-pub use membership::peers::readiness::NotReady;
-pub use membership::peers::takeover::{LastCopies, Mismatch, NotTaking};
-pub use membership::settings::Difference;
-#[doc(hidden)]
-pub use migration::WaitingState;
-#[doc(hidden)]
-pub use migration::trials::RefusedState;
-#[doc(hidden)]
-pub use node::leave;
-#[doc(inline)]
-pub use node::leave::LeaveAccount;
-pub use node::links;
-pub use node::overdue::{Awaited, Overdue, OverdueStop};
-pub use node::{Breach, BreachKind, MemberInfo, MemberState, Node};
-#[cfg(any(test, feature = "buggify"))]
-pub use placement::Grant;
-pub use quorum::margin::{Lock, Margin};
+// Users' tests of their children name it here.
+pub use driver::ExitReason;
+pub use node::{Node, links};
 #[cfg(feature = "internals")]
 pub use testing::internals;
 pub use time::Time;
-#[doc(hidden)]
-pub use util::invariant::CHECKS_INVARIANTS;
-#[doc(hidden)]
-pub use util::{causes, content, log, log_backoff};
-pub use wire::protocol::{Attributes, Phase};

@@ -17,8 +17,8 @@ use process_hub_core::internals::{
     Batch, Hello, HubMessage, Message, WireContext, WireDot, WireMemory, WireSeen, WireStop, decode, encode,
 };
 use process_hub_core::metadata::MetadataChange;
+use process_hub_core::status::{Attributes, Phase};
 use process_hub_core::wire::{ENCODING, FrameReader};
-use process_hub_core::{Attributes, Phase};
 
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;

@@ -5,10 +5,11 @@ use alloc::vec::Vec;
 use core::convert::Infallible;
 use core::time::Duration;
 
+use process_hub_core::Time;
+use process_hub_core::driver::StopReason;
 use process_hub_core::id::{ChildId, HubId, Pid, Token};
 use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{StopReason, Time};
 
 use crate::{BoxError, WatchChanges};
 

@@ -7,12 +7,13 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Debug;
 
-use process_hub_core::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::files;
+use process_hub_core::__private::files::BadFile;
+use process_hub_core::__private::host::saves::{File, pause_after};
 use process_hub_core::config::{HubConfig, HubOptions};
 use process_hub_core::driver::{Effect, Input, Reply, Request};
-use process_hub_core::host::saves::{File, pause_after};
 use process_hub_core::id::{HubId, NodeId, RequestId};
-use process_hub_core::saved::files::{self, BadFile};
 use process_hub_core::saved::{SavedPart, SavedState, Saving};
 use process_hub_core::wire::EncodeError;
 use process_hub_core::{Hub, Node, Time};

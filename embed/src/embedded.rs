@@ -8,14 +8,15 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::limits;
-use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent};
+use process_hub_core::driver::{Effect, Effects, ExitReason, Input, Reply, Request, SearchEvent};
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::links::{Links, Socket};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::WatchFrom;
 use process_hub_core::request::{CallError, StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
+use process_hub_core::status::NotReady;
+use process_hub_core::{Hub, Node, Time};
 
 use crate::messages::{reply_after_leave, waiting_for_room};
 use crate::overload::refusal;

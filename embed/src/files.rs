@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::host::saves::{Due, File, Write};
+use process_hub_core::__private::log_backoff::Trouble;
 use process_hub_core::Time;
-use process_hub_core::causes::{MAX_LEN, with_causes};
-use process_hub_core::host::saves::{Due, File, Write};
-use process_hub_core::log_backoff::Trouble;
 
 use crate::BoxError;
 

@@ -7,17 +7,18 @@ use alloc::vec::Vec;
 use core::mem;
 use core::time::Duration;
 
-use process_hub_core::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::host::idle;
+use process_hub_core::__private::host::room::{RoomWait, Usage};
 use process_hub_core::driver::{
-    Belongings, ChildEvent, DropCause, Effect, Input, LoadSample, Queued, Reply, StateUse, Trace,
+    Belongings, ChildEvent, DropCause, Effect, ExitReason, Input, LoadSample, Queued, Reply, StateUse, StopReason,
+    Trace,
 };
-use process_hub_core::host::idle;
-use process_hub_core::host::room::{RoomWait, Usage};
 use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, Node, StopReason, Time, invariant};
+use process_hub_core::{Node, Time, invariant};
 use smol_str::SmolStr;
 
 use crate::watches::{WatchChanges, Watches};

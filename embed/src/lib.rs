@@ -118,7 +118,7 @@ mod sockets;
 mod termination;
 mod watches;
 
-use process_hub_core::log;
+use process_hub_core::__private::log;
 
 pub use children::{Children, Instance, NoChildren};
 pub use disk::Disk;

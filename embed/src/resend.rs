@@ -4,10 +4,10 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use process_hub_core::__private::host::resend::Attempts;
 use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Effect, Input, Reply, Request};
-use process_hub_core::host::resend::Attempts;
 use process_hub_core::id::{ChildId, HubId, RequestId};
 use process_hub_core::request::{CallError, GetOrStartError, Target};
 use process_hub_core::spec::ChildSpec;

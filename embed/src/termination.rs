@@ -3,9 +3,10 @@
 
 use core::time::Duration;
 
+use process_hub_core::__private::NodeExt;
+use process_hub_core::__private::leave::exit::{Action, Event, Exit, Terms};
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::RequestId;
-use process_hub_core::leave::exit::{Action, Event, Exit, Terms};
 use process_hub_core::{Node, Time};
 
 /// One call of [`Embedded::terminate`](crate::Embedded::terminate). Its attempts follow each other, and all use its id.

@@ -4,10 +4,11 @@ use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
+use process_hub_core::__private::WatchList;
 use process_hub_core::Node;
 use process_hub_core::driver::{Input, Request};
 use process_hub_core::id::{ChildId, HubId, RequestId};
-use process_hub_core::monitor::{EndReason, WatchFrom, WatchList};
+use process_hub_core::monitor::{EndReason, WatchFrom};
 
 use crate::instances::Key;
 

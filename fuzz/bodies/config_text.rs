@@ -1,6 +1,7 @@
 //! Fuzzes `HubConfig::set`. Rejected text changes nothing, and an accepted value survives printing and parsing.
 
-use process_hub_core::config::{HubConfig, spell_out_stored};
+use process_hub_core::__private::spell_out_stored;
+use process_hub_core::config::HubConfig;
 use process_hub_core::id::HubId;
 
 /// Runs one fuzz input: the first byte chooses the field, and the rest is the text.

@@ -16,8 +16,9 @@ use process_hub_core::internals::{
     Assignment, Batch, Hello, HubInput, HubMessage, Message, Snapshot, WireAssign, WireContext, WireDot, WireEntry,
     WireMemory, WireStop,
 };
+use process_hub_core::status::{Attributes, Phase};
 use process_hub_core::steering::Steer;
-use process_hub_core::{Attributes, Hub, Phase, Time};
+use process_hub_core::{Hub, Time};
 
 /// The cluster-wide identity of a start: its counter, and the incarnation that declared it.
 type Name = (u64, Member);

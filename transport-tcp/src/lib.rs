@@ -71,7 +71,7 @@ mod node;
 mod runtime;
 mod transport;
 
-use process_hub_core::log;
+use process_hub_core::__private::log;
 
 pub use disk::data::{DataDir, DataDirError};
 pub use disk::record::RecordFiles;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-pub(crate) use process_hub_core::config::parse_span as with_unit;
+pub(crate) use process_hub_core::__private::parse_span as with_unit;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

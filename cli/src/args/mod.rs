@@ -102,7 +102,7 @@ fn expand_tilde(path: PathBuf) -> PathBuf {
 }
 
 /// A build with the simulator, such as `cargo build --release --workspace`, turns the core's assertions on.
-pub(crate) const VERSION: &str = if process_hub_core::CHECKS_INVARIANTS {
+pub(crate) const VERSION: &str = if process_hub_core::__private::CHECKS_INVARIANTS {
     concat!(env!("CARGO_PKG_VERSION"), " (with test features; for production, build with -p process-hub-cli)")
 } else {
     env!("CARGO_PKG_VERSION")

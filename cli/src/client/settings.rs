@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use process_hub_core::config::{Migration, Partition, spell_out_stored};
+use process_hub_core::__private::spell_out_stored;
+use process_hub_core::config::{Migration, Partition};
 
 use super::named::confirm_risk;
 use super::{HubClient, print_json, resolve_hub, table};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use comfy_table::{CellAlignment, Table};
-use process_hub_core::MemberState;
+use process_hub_core::status::MemberState;
 
 use super::crew::Node;
 use crate::api::steering::ExplanationRow;

@@ -19,11 +19,11 @@ use core::ffi::{c_char, c_int};
 use core::time::Duration;
 
 use process_hub_core::config::{HubConfig, NodeConfig};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Request, ExitReason};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
 use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, Node, Time};
+use process_hub_core::{Node, Time};
 
 /// An 8 MiB heap, enough for the program's peak usage.
 #[global_allocator]

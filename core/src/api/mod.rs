@@ -1,5 +1,6 @@
 //! The values that users and drivers share: identifiers, specs, settings, inputs, effects and outcomes.
 
+pub(crate) mod bounded;
 pub mod config;
 pub mod driver;
 pub mod hook;
@@ -10,6 +11,7 @@ pub mod monitor;
 pub mod request;
 pub mod saved;
 pub mod spec;
+pub(crate) mod status;
 pub mod steering;
 pub mod strategy;
 pub(crate) mod time;

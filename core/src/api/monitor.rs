@@ -3,8 +3,6 @@
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-#[doc(hidden)]
-pub use crate::children::monitors::list::WatchList;
 use crate::id::{ChildId, HubId, RequestId, Token};
 
 /// Where in a child's life a watch begins.

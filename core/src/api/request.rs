@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::id::{ChildId, HubId, Kind, NodeId, Pid};
-use crate::step::MAX_ERROR_LEN;
+
+/// The longest text of a child's error, in bytes.
+pub(crate) const MAX_ERROR_LEN: usize = 1_024;
 
 /// The address of a message to a child.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -4,19 +4,19 @@
 //! The hub merges a snapshot in the same way as data from a member that had stalled. A snapshot may therefore be old,
 //! and any node of the hub may restore it at any time. Children that any member knows to be stopped stay stopped.
 
-#[doc(hidden)]
-pub mod files;
+pub(crate) mod files;
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use crate::api::bounded;
 use crate::id::{Boot, HubId, Member};
 pub use crate::membership::disk::SavedState;
 use crate::spec::ChildSpec;
 use crate::wire::protocol::{WireAttached, WireContext, WireEntry};
-use crate::wire::{DecodeError, EncodeError, bounded, record};
+use crate::wire::{DecodeError, EncodeError, record};
 
 /// One part of a snapshot of the children that a hub should run. Its bytes ([`SavedPart::encode`]) do not depend on the
 /// protocol version.

@@ -7,9 +7,9 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::SmolStr;
 
+use crate::api::bounded;
 use crate::config::limits;
 use crate::id::{ChildId, Kind};
-use crate::wire::bounded;
 
 /// The restart rule for a child whose instance exits on its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

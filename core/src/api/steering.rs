@@ -8,10 +8,10 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use crate::api::status::Difference;
+use crate::config::node::MAX_WEIGHT;
 use crate::config::{ConfigError, limits};
-use crate::hashing::MAX_WEIGHT;
 use crate::id::{ChildId, HubId, NodeId, Pid};
-use crate::membership::settings::Difference;
 use crate::spec::{Labels, Role};
 
 /// An operator's command to a hub, mostly about which nodes its children run on.

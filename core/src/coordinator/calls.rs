@@ -1,13 +1,13 @@
-//! Gives the calls their routes, for messages to children and for [shortcuts](crate::shortcut).
+//! Gives the calls their routes, for messages to children and for [shortcuts](crate::__private::shortcut).
 
 use alloc::vec::Vec;
 
+use crate::children::calls::shortcut::Shortcut;
 use crate::children::calls::{Calls, Routes};
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Queued};
 use crate::id::{ChildId, RequestId};
 use crate::registry::Key;
-use crate::shortcut::Shortcut;
 use crate::step::Step;
 use crate::time::Time;
 
@@ -60,23 +60,20 @@ impl Hub {
     }
 
     /// Whether a message that bypassed the core could overtake one that the core keeps or expects for the child.
-    #[doc(hidden)]
     #[must_use]
-    pub fn keeps_messages_for(&self, id: &ChildId) -> bool {
+    pub(crate) fn keeps_messages_for(&self, id: &ChildId) -> bool {
         self.calls.has_backlog(&Key::new(id))
     }
 
     /// The sequence number of the child's instance on this node, in whatever state.
-    #[doc(hidden)]
     #[must_use]
-    pub fn local_instance(&self, id: &ChildId) -> Option<u64> {
+    pub(crate) fn local_instance(&self, id: &ChildId) -> Option<u64> {
         self.site.registry.own_row(&Key::new(id)).map(|row| row.sequence)
     }
 
     /// Whether a move of the child completes only after the running callback of its instance has ended.
-    #[doc(hidden)]
     #[must_use]
-    pub fn move_awaits_callback(&self, id: &ChildId) -> bool {
+    pub(crate) fn move_awaits_callback(&self, id: &ChildId) -> bool {
         let key = Key::new(id);
         self.site.move_settings(&key).hands_over || self.site.moves_cold(&key)
     }
@@ -98,9 +95,8 @@ impl Hub {
     }
 
     /// The reverse of [`Hub::local_instance`].
-    #[doc(hidden)]
     #[must_use]
-    pub fn local_child(&self, sequence: u64) -> Option<&ChildId> {
+    pub(crate) fn local_child(&self, sequence: u64) -> Option<&ChildId> {
         self.site.supervisor.get(sequence).map(|local| &local.key.id)
     }
 }

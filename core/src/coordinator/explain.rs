@@ -250,7 +250,7 @@ impl Hub {
     /// no state.
     #[cfg(any(test, feature = "buggify"))]
     #[must_use]
-    pub fn decides(&self, id: &ChildId) -> Option<Vec<crate::Grant>> {
+    pub fn decides(&self, id: &ChildId) -> Option<Vec<crate::placement::Grant>> {
         let key = Key::new(id);
         self.site
             .may_decide(&key)

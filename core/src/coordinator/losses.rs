@@ -3,10 +3,11 @@
 use alloc::vec::Vec;
 use core::mem;
 
+use crate::api::status::LeaveAccount;
+use crate::api::status::account::{Loss, Lost};
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Effects, StopReason};
 use crate::id::ChildId;
-use crate::node::leave::{LeaveAccount, Loss, Lost};
 use crate::placement::Prospect;
 use crate::registry::Key;
 use crate::step::Step;

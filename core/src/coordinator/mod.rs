@@ -63,6 +63,7 @@ pub(crate) use step::StepScope;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::api::status::account::Lost;
 use crate::children::calls::Calls;
 use crate::children::monitors::{EndReasons, Monitors, Watches};
 use crate::children::requests::finishing::FinishingInstances;
@@ -75,7 +76,6 @@ use crate::membership::Membership;
 use crate::membership::disk::{Disk, SavedState};
 use crate::migration::Migrations;
 use crate::migration::trials::Trials;
-use crate::node::leave::Lost;
 use crate::placement::Placement;
 use crate::registry::{Key, Registry};
 use crate::request::Target;
@@ -231,8 +231,7 @@ impl Hub {
     }
 
     /// The members of the [view](Hub::view), each with its phase.
-    #[doc(hidden)]
-    pub fn phases(&self) -> impl Iterator<Item = (Member, Phase)> {
+    pub(crate) fn phases(&self) -> impl Iterator<Item = (Member, Phase)> {
         let members = self.site.view.members().iter();
         members.map(|(node, seat)| (Member { node: node.clone(), boot: seat.boot }, seat.phase))
     }
@@ -425,8 +424,7 @@ impl Hub {
     }
 
     /// Sets the options of a new hub, for tests that drive it without a node.
-    #[doc(hidden)]
-    pub fn set_options(&mut self, options: HubOptions) {
+    pub(crate) fn set_options(&mut self, options: HubOptions) {
         self.site.membership.set_options(&options);
         self.calls.reports_room = options.reports_room;
         self.trials = Trials::new(options.accounting.stored_kinds);

@@ -178,9 +178,8 @@ impl Hub {
     }
 
     /// The results of [`Registry::lookup`](crate::registry::Registry::lookup) and [`Hub::is_running`], from one search.
-    #[doc(hidden)]
     #[must_use]
-    pub fn lookup_running(&self, id: &ChildId) -> Option<(Lookup, bool)> {
+    pub(crate) fn lookup_running(&self, id: &ChildId) -> Option<(Lookup, bool)> {
         let record = self.site.registry.record(&Key::new(id))?;
         let lookup = self.site.registry.lookup_of(record)?;
         let is_running = !lookup.placements.is_empty() && self.site.runs(record);

@@ -3,11 +3,12 @@
 
 use alloc::vec::Vec;
 
+use crate::api::status::Difference;
 use crate::config::HubConfig;
 use crate::coordinator::Hub;
 use crate::id::NodeId;
 use crate::membership::peers::peer::Peer;
-use crate::membership::settings::{Difference, SettingsSwitch};
+use crate::membership::settings::SettingsSwitch;
 use crate::step::{Delivery, Step};
 use crate::wire::protocol::{Hello, WireMemory};
 

@@ -52,22 +52,19 @@ impl Hub {
     }
 
     /// One child of each kind that cannot move to this node.
-    #[doc(hidden)]
-    pub fn refused_states(&self) -> impl Iterator<Item = RefusedState<'_>> {
+    pub(crate) fn refused_states(&self) -> impl Iterator<Item = RefusedState<'_>> {
         self.trials.refused_states()
     }
 
     /// One child whose `start` or `begin_serving` holds up a move to this node, and the number of such children.
-    #[doc(hidden)]
     #[must_use]
-    pub fn slow_successors(&self) -> Option<(&ChildId, usize)> {
+    pub(crate) fn slow_successors(&self) -> Option<(&ChildId, usize)> {
         self.trials.slow_successors()
     }
 
     /// One of the states that wait on this node for an instance that can begin to serve.
-    #[doc(hidden)]
     #[must_use]
-    pub fn waiting_state(&self) -> Option<WaitingState<'_>> {
+    pub(crate) fn waiting_state(&self) -> Option<WaitingState<'_>> {
         self.migrations.waiting_state()
     }
 
@@ -186,9 +183,8 @@ impl Hub {
     }
 
     /// The number of forgotten names, if a new node needs several comparisons to fetch them.
-    #[doc(hidden)]
     #[must_use]
-    pub fn many_forgotten(&self) -> Option<usize> {
+    pub(crate) fn many_forgotten(&self) -> Option<usize> {
         self.site.presence().incarnations().many_forgotten()
     }
 

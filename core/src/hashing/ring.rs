@@ -18,11 +18,8 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::stable_hash;
+use crate::config::node::MAX_WEIGHT;
 use crate::id::NodeId;
-
-/// The highest node weight, which is the number of points that a node has in each section (stratum) of the ring.
-/// Greater weights are clamped to this value.
-pub const MAX_WEIGHT: u32 = 64;
 
 /// The number of equal sections (strata) of the ring. A node of weight 1 has one point in each. Fewer sections would
 /// make the nodes' shares less even; see the evenness test.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use crate::config::{Partition, limits};
-use crate::driver::{Belongings, Effect, StopReason};
+use crate::driver::{Belongings, Effect, StateUse, StopReason};
 use crate::id::{ChildId, Member};
 use crate::membership::view::View;
 use crate::migration::outgoing::has_stale_token;
@@ -18,7 +18,7 @@ use crate::migration::{
 use crate::registry::{Key, Registry, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
-use crate::wire::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
+use crate::wire::protocol::{Act, HandoverStep, HubMessage, RowState};
 
 /// The fields by which handover messages identify the transfer that they belong to.
 #[derive(Clone, Copy, Debug)]

@@ -2,16 +2,16 @@
 
 use smol_str::SmolStr;
 
+use crate::api::status::account::Loss;
 use crate::config::HubConfig;
-use crate::driver::StopReason;
+use crate::driver::{StateUse, StopReason};
 use crate::hook::HookEvent;
 use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
-use crate::node::leave::Loss;
 use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
 use crate::time::Time;
-use crate::wire::protocol::{RowState, StateUse};
+use crate::wire::protocol::RowState;
 
 impl Migrations {
     pub(crate) fn lost_states(&self) -> u64 {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::{HubConfig, limits};
-use crate::driver::{Belongings, Effect, StopReason};
+use crate::driver::{Belongings, Effect, StateUse, StopReason};
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
 use crate::membership::view::View;
@@ -23,7 +23,7 @@ use crate::site::Site;
 use crate::step::work::Work;
 use crate::step::{Step, truncate_error};
 use crate::time::Time;
-use crate::wire::protocol::{Act, HandoverStep, RowState, StateUse};
+use crate::wire::protocol::{Act, HandoverStep, RowState};
 
 /// The progress of the instance that is to receive a state, judged by its node's rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,14 +2,15 @@
 
 use smol_str::SmolStr;
 
+use crate::api::status::account::Loss;
 use crate::config::{HubConfig, Partition};
+use crate::driver::StateUse;
 use crate::hook::HookEvent;
 use crate::migration::{HandoverAction, Header, InstanceRef, Migrations, RESEND_INTERVAL, Sending, Stage};
-use crate::node::leave::Loss;
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
-use crate::wire::protocol::{HandoverStep, HubMessage, StateUse};
+use crate::wire::protocol::{HandoverStep, HubMessage};
 
 /// The messages of a transfer that [`Migrations::send_chunks`] sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

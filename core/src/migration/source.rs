@@ -8,12 +8,12 @@ use bytes::Bytes;
 use super::waiting::Wait;
 use super::{InstanceRef, RESEND_INTERVAL, StateIdentity};
 use crate::config::limits;
-use crate::driver::Belongings;
+use crate::driver::{Belongings, StateUse};
 use crate::hashing::stable_hash;
 use crate::id::{Member, Token};
 use crate::registry::Key;
 use crate::time::Time;
-use crate::wire::protocol::{HandoverStep, StateUse};
+use crate::wire::protocol::HandoverStep;
 
 /// How far the sending side of a handover has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use super::{InstanceRef, RECEIVE_WINDOW_BYTES, Source, StateIdentity};
+use crate::driver::StateUse;
 use crate::hashing::stable_hash;
 use crate::registry::Key;
 use crate::time::Time;
-use crate::wire::protocol::StateUse;
 
 /// How long a receiver waits for the next chunk. The source retransmits four times in that period.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(2);

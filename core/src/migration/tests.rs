@@ -9,9 +9,10 @@ use bytes::Bytes;
 use super::sources::Tally;
 use super::*;
 use crate::config::limits::CHUNK;
+use crate::driver::StateUse;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, ChildId, NodeId};
-use crate::wire::protocol::{HandoverStep, StateUse};
+use crate::wire::protocol::HandoverStep;
 
 fn at(millis: u64) -> Time {
     Time::from_millis(millis)

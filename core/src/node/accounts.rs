@@ -1,10 +1,12 @@
 //! Keeps the account of each hub that this node leaves, and settles it before the node goes.
 
 use super::Node;
+use crate::api::status::LeaveAccount;
+use crate::api::status::account::{Accounting, Loss};
 use crate::coordinator::Hub;
 use crate::driver::{Effect, Effects};
 use crate::id::{ChildId, HubId};
-use crate::node::leave::{Accounting, LeaveAccount, Ledger, Loss};
+use crate::node::leave::Ledger;
 
 #[derive(Debug)]
 pub(super) struct HubAccount {

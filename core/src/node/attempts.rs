@@ -3,13 +3,14 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::api::status::MemberState;
 use crate::coordinator::Hub;
 use crate::id::{HubId, NodeId, RequestId};
 use crate::membership::peers::departure::{NeededForQuorum, Stayed};
 use crate::membership::peers::readiness::NotReady;
 use crate::membership::peers::takeover::{LastCopies, NotTaking, TakeoverAbility};
+use crate::node::Node;
 use crate::node::leave::{Company, Situation, time_to_wait};
-use crate::node::{MemberState, Node};
 use crate::time::Time;
 
 /// An open [`Request::TryLeave`](crate::driver::Request::TryLeave).
@@ -77,9 +78,8 @@ pub(super) fn ticket_changes(node: &Node, attempts: &[LeaveAttempt]) -> Vec<(Hub
 
 impl Node {
     /// How far the node could leave `hub` now, or all its hubs. An attempt to leave asks the same questions.
-    #[doc(hidden)]
     #[must_use]
-    pub fn leave_situation(&self, hub: Option<&HubId>) -> Situation {
+    pub(crate) fn leave_situation(&self, hub: Option<&HubId>) -> Situation {
         let hubs = || self.hubs().filter(|it| hub.is_none_or(|id| *id == it.config().id));
         Situation {
             last_copies: hubs().filter_map(|hub| self.last_copies(&hub.config().id)).collect(),

@@ -32,9 +32,8 @@ fn wait_for_retries(now: Time, deadline: Time) -> TakerWait {
 
 impl Node {
     /// When this node's leave from a hub ends at the latest, if that leave has begun.
-    #[doc(hidden)]
     #[must_use]
-    pub fn leave_deadline(&self, hub: &HubId) -> Option<Time> {
+    pub(crate) fn leave_deadline(&self, hub: &HubId) -> Option<Time> {
         let leaves = self.leaving.iter().chain(self.closing_hubs.get(hub));
         leaves.map(|leaving| leaving.deadline).min()
     }

@@ -3,6 +3,7 @@
 mod accounts;
 mod attempts;
 mod breaches;
+pub(crate) mod extensions;
 pub mod leave;
 mod leaving;
 pub mod links;
@@ -18,13 +19,14 @@ use alloc::vec::Vec;
 use self::accounts::HubAccount;
 pub use self::breaches::{Breach, BreachKind};
 use self::leaving::Leaving;
+use crate::api::status::{MemberInfo, MemberState};
 use crate::children::monitors::list::advance_marks;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
 use crate::coordinator::{Hub, HubInput, StepScope};
 use crate::driver::{
     ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request, SendOptions,
 };
-use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
+use crate::id::{Boot, HubId, Member, NodeId, RequestId};
 use crate::membership::disk::Disk;
 use crate::membership::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::membership::peers::forget;
@@ -39,31 +41,6 @@ use crate::time::Time;
 use crate::util::small_map::SmallMap;
 use crate::wire::protocol::{Attributes, Message};
 use attempts::LeaveAttempt;
-
-/// A member's state, as this node sees it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum MemberState {
-    /// The member answers probes.
-    Up,
-    /// The member missed recent probes and has not yet refuted the suspicion.
-    Suspect,
-    /// The member is considered dead. This node keeps trying to connect to it.
-    Down,
-    /// It left gracefully.
-    Left,
-}
-
-/// This node's information about a member.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct MemberInfo {
-    /// The member.
-    pub member: Member,
-    /// Where it listens.
-    pub addr: Addr,
-    /// Its state.
-    pub state: MemberState,
-}
 
 /// One node of a cluster, as a state machine.
 #[derive(Debug)]
@@ -603,9 +580,9 @@ impl Node {
         self.effect_tracker.overdue_stops()
     }
 
-    /// The effects whose answers are late and still missing, up to 256 of each [kind](crate::Awaited). Either the
-    /// driver has forgotten the answer, or a child, a handler or the disk is slow. Starts and calls are sampled, so the
-    /// list may lack some.
+    /// The effects whose answers are late and still missing, up to 256 of each [kind](crate::status::Awaited). Either
+    /// the driver has forgotten the answer, or a child, a handler or the disk is slow. Starts and calls are sampled, so
+    /// the list may lack some.
     #[must_use]
     pub fn overdue(&self) -> Vec<Overdue> {
         self.effect_tracker.overdue(&self.hubs)

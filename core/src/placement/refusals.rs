@@ -1,4 +1,4 @@
-//! The kinds that a member lacks, and those whose children have failed to move to it (`trials/`).
+//! The kinds that a member lacks, and those whose children have failed to move to it (`migration/trials/`).
 //!
 //! A member sends its whole refusals with each change, and at the beginning of each stream. A refusal only bars new
 //! copies, so a late one costs a try, never a second copy.

@@ -2,7 +2,7 @@
 //! cluster history that they depend on, the fencing tokens, and the leases that keep the decision safe when nodes
 //! disagree about the membership.
 //!
-//! `membership/` carries its decisions to the view and the disk, and `coordinator/lock.rs` to the instances.
+//! `membership/changes/` carries its decisions to the view and the disk, and `coordinator/lock.rs` to the instances.
 
 mod exchange;
 mod lease;

@@ -8,12 +8,13 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
+use crate::api::status::account::Loss;
 use crate::children::requests::Caller;
 use crate::driver::{DropCause, Effect, Effects, Lane, Packet, Reply};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{ChildId, HubId, Member, NodeId, RequestId};
-use crate::node::leave::Loss;
 use crate::registry::Key;
+use crate::request::MAX_ERROR_LEN;
 use crate::steering::{SteerError, Steered};
 use crate::time::Time;
 use crate::wire::protocol::{Decision, HubMessage, Message};
@@ -110,8 +111,8 @@ impl<'a> Step<'a> {
         self.failed_handovers.push((key.clone(), node.clone(), reason));
     }
 
-    /// Queues an `Effect::Start`. Near the end of the step, `Supervisor::announce_starts` (`supervision/announce.rs`) emits
-    /// all queued starts behind one hook.
+    /// Queues an `Effect::Start`. Near the end of the step, `Supervisor::announce_starts` (in `site/supervision/`)
+    /// emits all queued starts behind one hook.
     pub(crate) fn queue_start(&mut self, start: Effect) {
         self.starting.push(start);
     }
@@ -152,9 +153,6 @@ impl<'a> Step<'a> {
         self.fx.push(Effect::Reply { id, reply: Reply::Steered(answer) });
     }
 }
-
-/// The longest text of a child's error, in bytes.
-pub(crate) const MAX_ERROR_LEN: usize = 1_024;
 
 /// Truncates a child's error text, so that the message that carries it cannot exceed the frame size limit.
 pub(crate) fn truncate_error(reason: SmolStr) -> SmolStr {

@@ -20,7 +20,7 @@ macro_rules! debug_as_sentence {
     ($($error:ty),+ $(,)?) => {$(
         impl ::core::fmt::Debug for $error {
             fn fmt(&self, f: &mut ::core::fmt::Formatter<'_>) -> ::core::fmt::Result {
-                f.write_str(&$crate::causes::with_causes(self, usize::MAX))
+                f.write_str(&$crate::__private::causes::with_causes(self, usize::MAX))
             }
         }
     )+};

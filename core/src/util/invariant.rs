@@ -11,7 +11,7 @@ pub const CHECKS_INVARIANTS: bool = cfg!(feature = "invariants");
 #[macro_export]
 macro_rules! invariant {
     ($condition:expr, $($message:tt)+) => {
-        if $crate::CHECKS_INVARIANTS {
+        if $crate::__private::CHECKS_INVARIANTS {
             ::core::assert!($condition, "invariant violated: {}", ::core::format_args!($($message)+));
         }
     };

@@ -26,23 +26,23 @@ pub fn contained(write: impl FnOnce()) {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_error {
-    ($($line:tt)*) => { $crate::log::contained(|| ::tracing::error!($($line)*)) };
+    ($($line:tt)*) => { $crate::__private::log::contained(|| ::tracing::error!($($line)*)) };
 }
 
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_warn {
-    ($($line:tt)*) => { $crate::log::contained(|| ::tracing::warn!($($line)*)) };
+    ($($line:tt)*) => { $crate::__private::log::contained(|| ::tracing::warn!($($line)*)) };
 }
 
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_info {
-    ($($line:tt)*) => { $crate::log::contained(|| ::tracing::info!($($line)*)) };
+    ($($line:tt)*) => { $crate::__private::log::contained(|| ::tracing::info!($($line)*)) };
 }
 
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __log_debug {
-    ($($line:tt)*) => { $crate::log::contained(|| ::tracing::debug!($($line)*)) };
+    ($($line:tt)*) => { $crate::__private::log::contained(|| ::tracing::debug!($($line)*)) };
 }

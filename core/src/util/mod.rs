@@ -9,6 +9,7 @@ pub(crate) mod rare;
 pub mod causes;
 pub mod content;
 pub(crate) mod few;
+pub(crate) mod hash;
 pub mod log;
 pub mod log_backoff;
 pub(crate) mod ordered;

@@ -3,9 +3,8 @@
 
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
-use process_hub_core::driver::Request;
+use process_hub_core::driver::{ExitReason, Request};
 use process_hub_core::id::{Boot, ChildId, Kind, Member, NodeId, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{CallError, ChildFailure, OnFailure, StartError, StartOptions, Status};
@@ -244,12 +243,12 @@ fn hello(world: &World) -> process_hub_core::internals::Hello {
     process_hub_core::internals::Hello {
         config: world.hubs[&node("n1")].config().digest(),
         terms: Default::default(),
-        phase: process_hub_core::Phase::Ready,
+        phase: process_hub_core::status::Phase::Ready,
         minted: Boot(1),
         position: None,
         told: (0, 0),
         answer: false,
-        attributes: process_hub_core::Attributes::default(),
+        attributes: process_hub_core::status::Attributes::default(),
         memory: process_hub_core::internals::WireMemory::default(),
         known: None,
     }
@@ -322,7 +321,7 @@ fn interim_owner_prevents_a_second_copy() {
         position: None,
         told: (0, 0),
         answer: false,
-        attributes: process_hub_core::Attributes::default(),
+        attributes: process_hub_core::status::Attributes::default(),
         memory: process_hub_core::internals::WireMemory::default(),
         known: None,
     };

@@ -8,7 +8,8 @@ use process_hub_core::internals::{
     Batch, Hello, HubInput, HubMessage, Message, RowState, Snapshot, WireDot, WireLife, WireMemory, WireRow,
 };
 use process_hub_core::spec::Role;
-use process_hub_core::{Attributes, Hub, Node, Phase, Time};
+use process_hub_core::status::{Attributes, Phase};
+use process_hub_core::{Hub, Node, Time};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::NodeConfig;
-use process_hub_core::driver::{Effect, Effects, Input, LinkEvent, Packet, Request};
+use process_hub_core::driver::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Request};
 use process_hub_core::id::{Boot, RequestId};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::links::{LinkId, Links, Socket};
+use process_hub_core::status::{MemberState, Phase};
 use process_hub_core::wire::{Cookie, HandshakeConfig};
-use process_hub_core::{DialFailure, Lane, MemberState, Node, Phase, Time};
+use process_hub_core::{Node, Time};
 
 use crate::world::build::config;
 use crate::world::{hub_id, node};

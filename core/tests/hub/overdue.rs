@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use process_hub_core::Time;
 use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::driver::testing::Host;
 use process_hub_core::driver::{CallKey, ChildEvent, DialFailure, Effects, ExitReason, Input, LinkEvent, Request};
 use process_hub_core::id::{Boot, HubId, Member};
 use process_hub_core::request::{StopOptions, Target};
-use process_hub_core::{Awaited, BreachKind, NotReady, Time};
+use process_hub_core::status::{Awaited, BreachKind, NotReady};
 
 use crate::world::build::{balanced, config, start};
 use crate::world::{hub_id, id, node, spec};

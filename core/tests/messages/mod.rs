@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use process_hub_core::driver::{LoadSample, StateUse, StopReason};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
     Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage, Known,
@@ -14,7 +15,7 @@ use process_hub_core::internals::{
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
-use process_hub_core::{Attributes, LoadSample, Phase, StateUse, StopReason};
+use process_hub_core::status::{Attributes, Phase};
 
 pub(crate) fn hub() -> HubId {
     HubId::new("demo").unwrap()
@@ -352,7 +353,7 @@ fn bodies() -> Vec<HubMessage> {
             belongings: [1, 300, 70_000],
             sent_at: process_hub_core::Time(1 << 40),
         }),
-        HubMessage::LeaveAccount(process_hub_core::LeaveAccount::default()),
+        HubMessage::LeaveAccount(process_hub_core::status::LeaveAccount::default()),
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
         HubMessage::Watch { boot: Boot(3), sequences: vec![5, 6] },

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
+use process_hub_core::driver::ExitReason;
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage};

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use fuzz_bodies::migration_fsm::{self, Next, Pair, STRATEGIES};
-use process_hub_core::Awaited;
+use process_hub_core::__private::HubExt;
 use process_hub_core::driver::testing::{Due, hub};
+use process_hub_core::status::Awaited;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::driver::{ChildEvent, Effect, Effects};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, StopReason};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, RowState};
 use process_hub_core::request::StartOptions;
 use process_hub_core::steering::Steer;
-use process_hub_core::{ExitReason, StopReason};
 
 use crate::world::build::{children, config, steer};
 use crate::world::{World, id, node};

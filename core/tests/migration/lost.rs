@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::config::{HubConfig, Migration};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, Packet, Request, StateUse, StopReason};
 use process_hub_core::id::{RequestId, Token};
 use process_hub_core::internals::{HandoverStep, Hello, HubInput, HubMessage, Message};
 use process_hub_core::request::{StartOptions, StopOptions, Target};
 use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::steering::Steer;
-use process_hub_core::{ExitReason, Hub, StateUse, StopReason};
 
 use crate::migration::steps::{Moving, cold, hot};
 use crate::world::{World, hub_id, id, node, spec};

@@ -1,8 +1,7 @@
 //! The end of a move, step by step.
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::HubConfig;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::internals::HubInput;
 
 use super::steps::Moving;

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration, Redundancy, limits};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
+use process_hub_core::driver::{
+    ChildEvent, Effect, Effects, ExitReason, Packet, Queued, Reply, Request, StateUse, StopReason,
+};
 use process_hub_core::id::{Boot, Member, Token};
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, Message};
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
-use process_hub_core::{ExitReason, Queued, StateUse, StopReason};
 
 use crate::world::{World, hub_id, id, node, spec};
 

@@ -2,8 +2,8 @@
 
 use crate::world::build::{direction, handing_over, steer};
 use crate::world::{World, id, node, spec};
-use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::driver::ExitReason;
 use process_hub_core::hook::HookKind;
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, RowState};
 use process_hub_core::request::StartOptions;

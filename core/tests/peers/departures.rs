@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::driver::testing::Host;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::internals::HubMessage;
+use process_hub_core::status::{Lock, NotReady, Stayed};
 use process_hub_core::steering::Steer;
-use process_hub_core::{Hub, Lock, NotReady, Stayed};
 
 use super::nodes::Net;
 use crate::world::build::{children, config, start, steer};

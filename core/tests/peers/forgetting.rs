@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use process_hub_core::__private::HubExt;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Effects, Reply, Request};
 use process_hub_core::id::{Boot, HubId, Member, RequestId};

@@ -8,7 +8,8 @@ use process_hub_core::internals::{
 };
 use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{Attributes, Hub, Phase, Time};
+use process_hub_core::status::{Attributes, Phase};
+use process_hub_core::{Hub, Time};
 
 fn member(name: &str, boot: u64) -> Member {
     Member { node: NodeId::new(name).unwrap(), boot: Boot(boot) }

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use process_hub_core::driver::{Reply, Request};
+use process_hub_core::Hub;
+use process_hub_core::driver::{ExitReason, Reply, Request};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Boot, Member, RequestId};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{StartError, StartOptions};
-use process_hub_core::{ExitReason, Hub};
 
 use crate::world::{World, hub_id, id, node, spec};
 

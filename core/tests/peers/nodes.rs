@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use process_hub_core::Node;
 use process_hub_core::config::{Factor, HubConfig, Model, NodeConfig, Redundancy, Signal};
 use process_hub_core::driver::testing::{Host, Network};
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::request::{OnFailure, StartOptions, StartOutcome};
+use process_hub_core::status::NotTaking;
 use process_hub_core::steering::{Steer, Steered};
-use process_hub_core::{Node, NotTaking};
 
 use crate::world::build::{children, config, custom_migration, start};
 use crate::world::{hub_id, id, node, spec};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use process_hub_core::NotReady;
 use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::internals::HubInput;
+use process_hub_core::status::NotReady;
 
 use crate::world::build::{custom_migration, without_handover};
 use crate::world::{World, hub_id, node};

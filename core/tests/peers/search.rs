@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::driver::testing::{Host, Network};
-use process_hub_core::driver::{Input, LinkEvent, Reply, Request, SearchEvent};
+use process_hub_core::driver::{DialFailure, Input, LinkEvent, Reply, Request, SearchEvent};
 use process_hub_core::id::{Boot, HubId, Member};
-use process_hub_core::{DialFailure, NotReady};
+use process_hub_core::status::NotReady;
 
 use crate::world::build::{children, config, start};
 use crate::world::{hub_id, node};

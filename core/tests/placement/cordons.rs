@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::Hub;
 use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
-use process_hub_core::driver::{ChildEvent, Reply, Request};
+use process_hub_core::driver::{ChildEvent, ExitReason, Reply, Request};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{OnFailure, StartOptions, Status};
 use process_hub_core::spec::{Labels, Restart, Role};
 use process_hub_core::steering::{Steer, SteerError, Steered};
-use process_hub_core::{ExitReason, Hub};
 
 use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};

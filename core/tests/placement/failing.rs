@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Migration};
+use process_hub_core::driver::ExitReason;
 use process_hub_core::id::NodeId;
 use process_hub_core::internals::HubInput;
 use process_hub_core::steering::{Rule, Steer};

@@ -3,12 +3,12 @@
 
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::config::{Distribution, HubConfig};
-use process_hub_core::driver::{ChildEvent, Request};
+use process_hub_core::driver::{ChildEvent, ExitReason, Request};
 use process_hub_core::id::{Boot, ChildId, Member};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StartOptions, StopOptions};
-use process_hub_core::{ExitReason, Hub};
 
 use crate::migration::steps::{Moving, hot};
 use crate::world::build::{children, config, direction, start, without_handover};

@@ -313,7 +313,7 @@ fn guided_child_stays_on_draining_node() {
 /// n1 is cordoned and has no copy, and n2 is cordoned and keeps its copy. The copy on n3 fails and must restart there.
 #[test]
 fn failed_copy_restarts_beside_cordoned_copy() {
-    use process_hub_core::ExitReason;
+    use process_hub_core::driver::ExitReason;
 
     let mut world = World::with(&["n1", "n2", "n3"], copies(2, Model::ActiveActive));
     let child = (0..)

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::LoadSample;
 use process_hub_core::config::{Distribution, HubConfig, LoadBalancer, Migration, Partition, Redundancy};
-use process_hub_core::driver::{Effect, Effects, Reply, Request};
+use process_hub_core::driver::{Effect, Effects, LoadSample, Reply, Request};
 use process_hub_core::id::{ChildId, Member, NodeId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StartError, StartOptions, Status};

@@ -5,9 +5,8 @@ use crate::world::build::{balanced, children, direction, start, steer, without_h
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::{Distribution, Factor, HubConfig, LoadBalancer, Model, Redundancy, Signal};
-use process_hub_core::driver::Request;
+use process_hub_core::driver::{ExitReason, Request};
 use process_hub_core::id::{ChildId, NodeId, RequestId};
 use process_hub_core::internals::{Batch, HubInput, HubMessage};
 use process_hub_core::request::{StartOptions, StopOptions};

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::{Distribution, HubConfig, Migration, limits};
-use process_hub_core::driver::Reply;
+use process_hub_core::driver::{ExitReason, Reply};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::internals::{HubInput, HubMessage, Snapshot};

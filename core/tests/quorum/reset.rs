@@ -9,7 +9,8 @@ use process_hub_core::id::{Boot, HubId, Member, NodeId, RequestId};
 use process_hub_core::internals::{
     Batch, Hello, HubInput, HubMessage, Known, Mark, Message, Snapshot, Standing, WireContext, WireLoss, WireMemory,
 };
-use process_hub_core::{Attributes, Hub, Phase, Time};
+use process_hub_core::status::{Attributes, Phase};
+use process_hub_core::{Hub, Time};
 
 use crate::world::build::without_handover;
 use crate::world::{World, hub_id, node};

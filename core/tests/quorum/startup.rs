@@ -2,7 +2,7 @@
 
 use process_hub_core::config::HubOptions;
 use process_hub_core::request::{StartError, StartOptions};
-use process_hub_core::{Lock, NotReady};
+use process_hub_core::status::{Lock, NotReady};
 
 use super::{leave, locks, serving};
 use crate::world::build::{children, config};

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::config::{Factor, HubConfig, Model, Partition, Redundancy, Signal};
-use process_hub_core::driver::{ChildEvent, Reply, Request};
+use process_hub_core::driver::{ChildEvent, ExitReason, Reply, Request};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{OnFailure, StartOptions, StartOutcome, StartResult, Status, StopOptions};
 use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::steering::Steer;
-use process_hub_core::{ExitReason, Hub};
 
 use crate::world::build::without_handover;
 use crate::world::{World, hub_id, id, node, spec};

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, Reply, Request};
 use process_hub_core::id::{Boot, Member, NodeId, Pid, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{CallError, StopOptions, Target};

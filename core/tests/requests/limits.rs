@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::driver::{Effect, Effects, Packet, Reply, Request};
 use process_hub_core::id::{Boot, ChildId, Kind, Member, RequestId};
 use process_hub_core::internals::{Batch, HubInput, HubMessage, Message, WireDot, WireStop};
 use process_hub_core::request::{StartOptions, StartOutcome, Status, StopError, StopOptions, StopOutcome};
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::status::Phase;
 use process_hub_core::steering::{Steer, Steered};
-use process_hub_core::{Hub, Phase};
 
 use crate::world::{World, hub_id, id, node};
 

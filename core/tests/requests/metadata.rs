@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use process_hub_core::__private::files;
 use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Input, Reply, Request};
@@ -10,7 +11,7 @@ use process_hub_core::id::RequestId;
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::metadata::{MetadataChange, MetadataError};
 use process_hub_core::request::StartOptions;
-use process_hub_core::saved::{SavedPart, files};
+use process_hub_core::saved::SavedPart;
 use process_hub_core::spec::Metadata;
 use process_hub_core::wire::record::RecordedStep;
 use proptest::prelude::*;

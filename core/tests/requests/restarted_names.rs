@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::HubConfig;
-use process_hub_core::driver::{Reply, Request};
+use process_hub_core::driver::{ExitReason, Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{

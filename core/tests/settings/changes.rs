@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use process_hub_core::NotReady;
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::driver::Reply;
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{ChildId, Token};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::spec::Role;
+use process_hub_core::status::NotReady;
 use process_hub_core::steering::{Hindrance, Steer, SteerError};
 
 use crate::world::build::{config, custom_migration, steer};

@@ -10,7 +10,8 @@ use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId
 use process_hub_core::internals::{Batch, Hello, HubInput, HubMessage, Message, Snapshot};
 use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata};
-use process_hub_core::{Hub, Phase, Time};
+use process_hub_core::status::Phase;
+use process_hub_core::{Hub, Time};
 
 fn hub_id() -> HubId {
     HubId::new("h").unwrap()

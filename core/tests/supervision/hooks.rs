@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Migration, Redundancy};
+use process_hub_core::driver::ExitReason;
 use process_hub_core::hook::{HookEvent, HookKind, StartedChild, TopologyChange};
 use process_hub_core::id::{Boot, Member, NodeId, Pid, Token};
 use process_hub_core::internals::HubInput;

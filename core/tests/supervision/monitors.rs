@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::{ChildEvent, Reply, Request};
+use process_hub_core::driver::{ChildEvent, ExitReason, Reply, Request};
 use process_hub_core::id::{Boot, Pid, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom};

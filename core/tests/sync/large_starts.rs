@@ -1,10 +1,10 @@
 //! Concurrent starts of one child that together are too large for one message.
 
 use crate::world::{World, id};
-use process_hub_core::Phase;
 use process_hub_core::id::Kind;
 use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::status::Phase;
 
 /// Forms a cluster, then partitions every node from all others.
 fn all_apart(names: &[&str]) -> World {

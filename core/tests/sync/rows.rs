@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, Migration, Synchronization};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, Packet, Reply, Request, StateUse};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId, Token};
 use process_hub_core::internals::{
     Batch, HandoverStep, Hello, HubInput, HubMessage, Message, RowState, Snapshot, WireDot, WireEntry, WireGone,
@@ -12,7 +12,8 @@ use process_hub_core::internals::{
 };
 use process_hub_core::request::{ChildFailure, StopOptions, StopOutcome, StopResult};
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{Attributes, ExitReason, Hub, Phase, StateUse, Time};
+use process_hub_core::status::{Attributes, Phase};
+use process_hub_core::{Hub, Time};
 
 fn other() -> Member {
     Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) }

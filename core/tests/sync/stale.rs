@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::{Reply, Request};
+use process_hub_core::driver::{ExitReason, Reply, Request};
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StopOptions, StopOutcome};

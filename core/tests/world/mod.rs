@@ -10,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::__private::HubExt;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::testing::{Due, Instances, Output};
-use process_hub_core::driver::{ChildEvent, Effect, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Reply, Request, StateUse};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage, Message, encode};
@@ -21,7 +22,7 @@ use process_hub_core::request::{
 };
 use process_hub_core::saved::SavedState;
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ExitReason, Hub, StateUse, Time};
+use process_hub_core::{Hub, Time};
 use smol_str::SmolStr;
 
 pub(crate) struct World {

@@ -80,7 +80,7 @@ pub mod testing;
 mod turn;
 mod wire;
 
-use process_hub_core::log;
+use process_hub_core::__private::log;
 
 #[cfg(feature = "json")]
 #[doc(hidden)]

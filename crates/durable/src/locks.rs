@@ -8,7 +8,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use process_hub_core::CHECKS_INVARIANTS;
+use process_hub_core::__private::CHECKS_INVARIANTS;
 
 /// How often and for how long each lock or task was held, by its name and its address.
 pub type Holds = BTreeMap<(&'static str, usize), (u64, Duration)>;

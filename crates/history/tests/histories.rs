@@ -4,14 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_core::driver::Belongings;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{Belongings, ChildEvent, ExitReason, StopReason};
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::EndReason;
 use process_hub_core::registry::Placement;
 use process_hub_core::spec::{Metadata, Role};
-use process_hub_core::{ExitReason, StopReason};
 use process_hub_history::checks::{Check, Checker, Event, Outcome, Part};
 
 /// Start 1 has succeeded, and runs as instance 1 on the node `a`. The nodes `a` and `b` list it.

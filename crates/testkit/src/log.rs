@@ -7,7 +7,7 @@ use bytes::Bytes;
 use process_hub_history::checks::Check;
 use process_hub_history::viewer::What;
 use process_hub_typed::ChildSpec;
-use process_hub_typed::core::CallKey;
+use process_hub_typed::core::driver::CallKey;
 use process_hub_typed::core::id::{ChildId, HubId};
 use process_hub_typed::record::Piece;
 use serde_json::Value;

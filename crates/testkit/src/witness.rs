@@ -5,8 +5,8 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use process_hub_typed::core::driver::{ChildEvent, Effects, Input, Trace};
-use process_hub_typed::core::{CallKey, ExitReason, Node};
+use process_hub_typed::core::Node;
+use process_hub_typed::core::driver::{CallKey, ChildEvent, Effects, ExitReason, Input, Trace};
 use process_hub_typed::layer::{Outgoing, Question, Topic, Transmission, Witness};
 use process_hub_typed::{ChildId, ChildSpec, HubBuilder, HubConfig, HubId};
 

@@ -10,11 +10,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::__private::leave::Situation;
+use process_hub_core::Time;
 use process_hub_core::id::{Addr, ChildId, NodeId};
-use process_hub_core::leave::Situation;
 use process_hub_core::spec::Labels;
+use process_hub_core::status::NotReady;
 use process_hub_core::steering::Steer;
-use process_hub_core::{NotReady, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -55,7 +56,7 @@ pub use process_hub_codec::fields;
 #[doc(hidden)]
 pub use process_hub_codec::parameters::{Decoded, Parameter, Signature, Style};
 #[doc(hidden)]
-pub use process_hub_core::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
+pub use process_hub_core::__private::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -86,7 +86,7 @@ pub use test_aids::conformance;
 pub use test_aids::release;
 pub use test_aids::testing;
 
-use process_hub_core::log;
+use process_hub_core::__private::log;
 
 #[doc(hidden)]
 pub use crate::instance::progress::advance_coarse_clock;
@@ -147,11 +147,11 @@ pub use {opentelemetry, tracing_opentelemetry};
 
 /// The pure core, which defines the ids, specs, results, hook events and configuration used by this crate.
 pub use process_hub_core as core;
+pub use process_hub_core::status::{LeaveAccount, Lock, Margin, NotReady};
 pub use process_hub_core::wire::{Cookie, CookieError};
-pub use process_hub_core::{LeaveAccount, Lock, Margin, NotReady};
 
-pub use process_hub_core::StopReason;
 pub use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
+pub use process_hub_core::driver::StopReason;
 pub use process_hub_core::id::{ChildId, HubId, IdError, NodeId, Pid, Token, TokenError};
 pub use process_hub_core::metadata::MetadataChange;
 pub use process_hub_core::monitor::{EndReason, MonitorError};

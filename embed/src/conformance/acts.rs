@@ -5,12 +5,12 @@ use core::time::Duration;
 use std::format;
 use std::vec::Vec;
 
-use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::driver::Request;
 use process_hub_core::id::Kind as ChildKind;
 use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::status::Phase;
 use process_hub_core::steering::Steer;
 use process_hub_history::checks::Check;
 use process_hub_history::checks::contract::Faults;

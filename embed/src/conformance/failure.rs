@@ -4,7 +4,7 @@ use core::fmt;
 use std::string::{String, ToString};
 use std::vec::Vec;
 
-use process_hub_core::{Awaited, BreachKind};
+use process_hub_core::status::{Awaited, BreachKind};
 use process_hub_history::checks::Check;
 
 use super::CASE_ENV_VAR;

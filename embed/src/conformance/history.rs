@@ -10,9 +10,8 @@ use std::format;
 use std::vec::Vec;
 
 use bytes::Bytes;
-use process_hub_core::StopReason;
 use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
-use process_hub_core::driver::Belongings;
+use process_hub_core::driver::{Belongings, StopReason};
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::request::{CallError, GetOrStartError};
 use process_hub_core::spec::Role;

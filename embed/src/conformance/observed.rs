@@ -13,10 +13,11 @@ use std::string::ToString;
 use std::sync::Arc;
 use std::vec::Vec;
 
+use process_hub_core::Time;
+use process_hub_core::driver::StopReason;
 use process_hub_core::id::ChildId;
 use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{StopReason, Time};
 use process_hub_history::checks::Event;
 
 use super::probes::{number, start_of};

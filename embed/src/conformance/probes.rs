@@ -5,9 +5,10 @@ use std::string::ToString;
 use std::vec::Vec;
 use std::{format, vec};
 
+use process_hub_core::Time;
+use process_hub_core::driver::StopReason;
 use process_hub_core::id::{ChildId, Pid};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{StopReason, Time};
 use process_hub_history::checks::contract::{Faults, Premises};
 use process_hub_history::checks::{Checker, Event};
 

@@ -8,10 +8,12 @@ use core::mem;
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request, SendOptions, StateUse, Trace, TraceContext};
+use process_hub_core::Node;
+use process_hub_core::driver::{
+    ChildEvent, Effect, Input, Reply, Request, SendOptions, StateUse, StopReason, Trace, TraceContext,
+};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
-use process_hub_core::{Node, StopReason};
 
 use super::history::{Fact, Facts};
 use crate::Instances;

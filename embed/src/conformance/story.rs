@@ -6,9 +6,10 @@ use std::format;
 use std::string::{String, ToString};
 use std::vec::Vec;
 
+use process_hub_core::Time;
+use process_hub_core::driver::StopReason;
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::monitor::EndReason;
-use process_hub_core::{StopReason, Time};
 use process_hub_history::checks::story::{Line, LineKind, choose, printable};
 
 use super::Probes;

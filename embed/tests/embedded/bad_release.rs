@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub_core::NotReady;
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::status::NotReady;
 use process_hub_embed::{BoxError, Children, Instance};
 
 use crate::net::{Cluster, NODES};

@@ -1,6 +1,6 @@
 //! Correct drivers pass the conformance test, and each defect fails it under its own name.
 
-use process_hub_core::{Awaited, BreachKind};
+use process_hub_core::status::{Awaited, BreachKind};
 use process_hub_embed::conformance::{Check, Conformance, Failure, Rule};
 use process_hub_embed::{Embedded, Setup};
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Queued, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, Input, Queued, Request};
 use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::links::{Links, Socket};
-use process_hub_core::{ExitReason, Node, Time};
+use process_hub_core::{Node, Time};
 use process_hub_embed::conformance::{Driver, Probe, Probes, Replies};
 use process_hub_embed::{BoxError, Children, Disk, Files, Instance, Setup, SocketEvent, Sockets};
 

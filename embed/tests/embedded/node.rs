@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::driver::{Effect, ExitReason, Input, Reply, Request};
 use process_hub_core::id::{ChildId, Kind, Pid, RequestId};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, NotReady};
+use process_hub_core::status::NotReady;
 use process_hub_embed::{BoxError, Children, Embedded, Instance, Instances, NoChildren, Setup};
 
 use crate::fuzz::{Memory, Wire, setup};

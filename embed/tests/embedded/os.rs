@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use process_hub_core::NotReady;
 use process_hub_core::links::LinkId;
+use process_hub_core::status::NotReady;
 use process_hub_embed::conformance::check_sockets;
 use process_hub_embed::{BoxError, Dir, EmbedError, Embedded, Files, SocketEvent, Sockets, Tcp};
 

@@ -1,10 +1,11 @@
 //! Takes a snapshot of a hub's state for the final checks.
 
+use process_hub_core::Hub;
 use process_hub_core::config::Distribution;
 use process_hub_core::id::ChildId;
 use process_hub_core::registry::Lookup;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{Hub, Phase};
+use process_hub_core::status::Phase;
 
 use super::seen::Census;
 

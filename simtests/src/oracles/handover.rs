@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{ChildEvent, Effect, Input};
+use process_hub_core::driver::{ChildEvent, Effect, Input, StopReason};
 use process_hub_core::id::ChildId;
-use process_hub_core::{Phase, StopReason};
+use process_hub_core::status::Phase;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Instance, Key, Truth};

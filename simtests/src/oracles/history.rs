@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Input, Reply, Request, StopReason};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, NodeId, Pid, RequestId};
 use process_hub_core::request::GetOrStartOutcome;
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ExitReason, Phase, StopReason};
+use process_hub_core::status::Phase;
 use process_hub_history::checks::{Check, Checker, Event, Outcome};
 
 use super::ledger::{attempt_versions, version};

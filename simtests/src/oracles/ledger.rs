@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
-use process_hub_core::ExitReason;
-use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message, WireEntry};
 use process_hub_core::request::{ChildFailure, Failure, GetOrStartOutcome, OnFailure, StartOutcome, StopOutcome};

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::StopReason;
-use process_hub_core::driver::{Effect, Packet};
+use process_hub_core::driver::{Effect, Packet, StopReason};
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::{HubMessage, Message};
 

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{Effect, Input, LinkEvent, SearchEvent};
+use process_hub_core::driver::{DialFailure, Effect, Input, LinkEvent, SearchEvent};
 use process_hub_core::id::Addr;
-use process_hub_core::{DialFailure, Phase};
+use process_hub_core::status::Phase;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;

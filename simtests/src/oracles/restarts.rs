@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::{ChildEvent, Effect, Input};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Input};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
 

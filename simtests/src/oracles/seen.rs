@@ -2,12 +2,12 @@
 
 use std::fmt;
 
-use process_hub_core::Phase;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Effect, Input};
 use process_hub_core::id::{ChildId, Member, NodeId, RequestId};
 use process_hub_core::internals::Known;
 use process_hub_core::registry::Lookup;
+use process_hub_core::status::Phase;
 use process_hub_core::steering::Steering;
 
 use super::payload::SimState;

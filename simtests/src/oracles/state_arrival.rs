@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::StopReason;
-use process_hub_core::driver::Effect;
+use process_hub_core::driver::{Effect, StopReason};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
 

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{ChildEvent, Effect, Input, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Input, Request, StopReason};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{Restart, Role};
+use process_hub_core::status::Phase;
 use process_hub_core::steering::Steer;
-use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::bounds::Bounds;
 use super::ledger;

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::{ChildEvent, Input, Request};
+use process_hub_core::driver::{ChildEvent, ExitReason, Input, Request};
 use process_hub_core::id::ChildId;
 
 use super::seen::Seen;

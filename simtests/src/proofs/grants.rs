@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::StopReason;
 use process_hub_core::config::Migration;
-use process_hub_core::driver::Effect;
+use process_hub_core::driver::{Effect, StopReason};
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::internals::{Batch, WireGrant};
 use process_hub_core::spec::ChildSpec;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::Phase;
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Mark};
+use process_hub_core::status::Phase;
 
 use super::{CheckContext, Event};
 use crate::base::SECOND;

@@ -1,9 +1,9 @@
 //! How a member goes: by its own leave, under any fault, and never by a third node's list.
 
-use process_hub_core::Phase;
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::Member;
 use process_hub_core::internals::HubMessage;
+use process_hub_core::status::Phase;
 
 use super::{CheckContext, Event, MIN_DETECTION_TIME};
 use crate::base::{SECOND, micros};

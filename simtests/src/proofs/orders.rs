@@ -1,7 +1,7 @@
 //! "Settings": an operator's order outlasts a restart. Otherwise a node could return without the ordered quorum rule,
 //! or with shorter fences.
 
-use process_hub_core::config::spell_out_stored;
+use process_hub_core::__private::spell_out_stored;
 use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::internals::HubMessage;
 use process_hub_core::saved::SavedState;

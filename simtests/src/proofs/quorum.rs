@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::Phase;
 use process_hub_core::driver::Effect;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Known, Mark, Standing};
 use process_hub_core::spec::Role;
+use process_hub_core::status::Phase;
 
 use super::record::{LeaseAnswer, LeaseRule, Node, Process};
 use super::{CheckContext, Event};

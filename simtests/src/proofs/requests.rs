@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::Phase;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, Member, RequestId};
 use process_hub_core::internals::{HubMessage, Snapshot};
 use process_hub_core::request::{StartOutcome, StopOutcome};
+use process_hub_core::status::Phase;
 
 use super::record::{Process, batch_of};
 use super::{CheckContext, Event};

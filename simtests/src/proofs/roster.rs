@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::driver::{Input, LinkEvent, Request};
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::internals::{HubMessage, Standing, WireMemory};
+use process_hub_core::status::Phase;
 use process_hub_core::steering::Steer;
 
 use super::record::{LeaseAnswer, Process, quorum_state_of};

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_core::Phase;
-use process_hub_core::config::spell_out_stored;
+use process_hub_core::__private::spell_out_stored;
 use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, WireTerms};
+use process_hub_core::status::Phase;
 use process_hub_core::steering::Steer;
 
 use super::{CheckContext, Event};

@@ -1,8 +1,8 @@
 //! Ends the faults, and chooses the core: the hosts that must converge afterwards.
 
-use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::quorum::{grants, most_names};
+use process_hub_core::status::Phase;
 
 use super::quiet::MAX_ONGOING_FAULT;
 use super::{DecisionSource, PROBE_INTERVAL, Run, Stage};

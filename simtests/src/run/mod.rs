@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use process_hub_core::{Hub, Phase};
+use process_hub_core::__private::HubExt;
+use process_hub_core::Hub;
+use process_hub_core::status::Phase;
 use process_hub_history::viewer::{About, History};
 
 use crate::base::HostId;

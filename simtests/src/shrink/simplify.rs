@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_core::config::{HubConfig, Partition, spell_out_stored};
+use process_hub_core::__private::spell_out_stored;
+use process_hub_core::config::{HubConfig, Partition};
 
 use super::{Shrinker, pieces};
 use crate::base::HostId;

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use process_hub_core::config::HubOptions;
+use process_hub_core::driver::ExitReason;
 use process_hub_core::id::ChildId;
-use process_hub_core::{ExitReason, LeaveAccount};
+use process_hub_core::status::LeaveAccount;
 
 use super::World;
 use super::context::context;

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::Hub;
 use process_hub_core::config::{Migration, Partition};
-use process_hub_core::{Hub, Phase};
+use process_hub_core::status::Phase;
 use process_hub_history::checks::Check;
 pub use process_hub_history::checks::contract::Faults;
 use process_hub_history::checks::contract::{MIN_PLANNED_TIMEOUT, Memory, Premises};

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply};
+use process_hub_core::Node;
+use process_hub_core::driver::{ChildEvent, Effect, Input, LoadSample, Packet, Reply, StateUse};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
-use process_hub_core::{LoadSample, Node, StateUse};
 
 use super::World;
 use super::context::context;

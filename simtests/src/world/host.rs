@@ -6,9 +6,9 @@ use std::time::Duration;
 use process_hub_core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, NodeConfig, Partition, Redundancy, Synchronization,
 };
-use process_hub_core::driver::{ChildEvent, DropCause, Input, Request, SearchEvent};
+use process_hub_core::driver::{ChildEvent, DropCause, Input, LoadSample, Request, SearchEvent};
 use process_hub_core::id::{ChildId, HubId, NodeId, RequestId};
-use process_hub_core::{LoadSample, Node, Time};
+use process_hub_core::{Node, Time};
 
 use super::child::Children;
 use super::clock::HostClock;
@@ -109,7 +109,7 @@ pub(crate) struct Process {
     pub(crate) ballot: Option<(u32, u64)>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
-    pub(crate) phase: Option<process_hub_core::Phase>,
+    pub(crate) phase: Option<process_hub_core::status::Phase>,
     pub(crate) leaving: Option<RequestId>,
 }
 

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::ChildId;
 
 use super::World;

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::driver::{Effect, Input, LinkEvent};
+use process_hub_core::Node;
+use process_hub_core::driver::{DialFailure, Effect, Input, LinkEvent};
 use process_hub_core::id::Member;
 use process_hub_core::internals::Message;
 use process_hub_core::links::{LinkId, Links, Socket as Job};
 use process_hub_core::wire::{Cookie, HandshakeConfig, VERSIONS};
-use process_hub_core::{DialFailure, Node};
 
 use super::World;
 use super::context::context;

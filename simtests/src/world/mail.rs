@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::Queued;
-use process_hub_core::driver::{Belongings, ChildEvent, DropCause, Effect, Input, Packet, Reply, Request, SendOptions};
+use process_hub_core::driver::{
+    Belongings, ChildEvent, DropCause, Effect, Input, Packet, Queued, Reply, Request, SendOptions,
+};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, MailRequest, Message};

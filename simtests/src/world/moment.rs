@@ -1,7 +1,8 @@
 //! Protocol steps at which a fault or a request is most likely to expose a bug.
 
+use process_hub_core::Hub;
 use process_hub_core::internals::HubMessage;
-use process_hub_core::{Hub, NotReady, Phase};
+use process_hub_core::status::{NotReady, Phase};
 
 /// A protocol step that a fault can be timed to hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

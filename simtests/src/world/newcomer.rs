@@ -1,7 +1,7 @@
 //! Adds new hosts, and predicts which hosts can discover each other.
 
 use process_hub_core::config::NodeConfig;
-use process_hub_core::{MemberInfo, MemberState};
+use process_hub_core::status::{MemberInfo, MemberState};
 
 use super::World;
 use super::host::{Clock, Host, Process};

@@ -1,7 +1,7 @@
 //! Passes a node's state to the oracles (the simulator's checks) after each step and before each stop request.
 
-use process_hub_core::Phase;
 use process_hub_core::id::{ChildId, NodeId, RequestId};
+use process_hub_core::status::Phase;
 
 use super::World;
 use super::context::context;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use process_hub_core::__private::Pulse;
 use process_hub_core::driver::{Input, Lane, Packet};
 use process_hub_core::id::Member;
 use process_hub_core::internals::Message;
-use process_hub_core::links::Pulse;
 use process_hub_core::wire::PREFIX;
 
 use super::World;

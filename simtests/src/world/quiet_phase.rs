@@ -3,10 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use process_hub_core::__private::HubExt;
+use process_hub_core::Hub;
 use process_hub_core::config::{Distribution, Model, Partition, limits};
 use process_hub_core::id::{ChildId, Member, NodeId};
+use process_hub_core::status::NotReady;
 use process_hub_core::steering::NodeSteering;
-use process_hub_core::{Hub, NotReady};
 use process_hub_history::checks::{Check, Part};
 
 use super::World;

@@ -1,7 +1,7 @@
 //! The driver's reports for a node that searches for its cluster: look-ups, the details of dials, and stalls.
 
-use process_hub_core::driver::{Input, LinkEvent, SearchEvent};
-use process_hub_core::{DialFailure, Node};
+use process_hub_core::Node;
+use process_hub_core::driver::{DialFailure, Input, LinkEvent, SearchEvent};
 
 use super::World;
 use super::host::Arrival;

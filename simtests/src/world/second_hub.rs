@@ -2,13 +2,13 @@
 //! the hub under test. Its children do nothing and never fail.
 
 use bytes::Bytes;
+use process_hub_core::Hub;
 use process_hub_core::config::{HubConfig, HubOptions};
-use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::Message;
 use process_hub_core::request::StartOptions;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, Hub};
 
 use super::World;
 use super::host::Arrival;

@@ -4,10 +4,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization, spell_out_stored};
+use process_hub_core::__private::spell_out_stored;
+use process_hub_core::Hub;
+use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
 use process_hub_core::hashing::stable_hash;
+use process_hub_core::status::Phase;
 use process_hub_core::steering::{Hindrance, Steer};
-use process_hub_core::{Hub, Phase};
 
 use super::World;
 use super::act::Act;

@@ -1,12 +1,13 @@
-//! The simulated driver's duties towards the core's [shortcuts](process_hub_core::shortcut).
+//! The simulated driver's duties towards the core's [shortcuts](process_hub_core::__private::shortcut).
 //!
 //! A message that a shortcut takes has the effects that a step of the core would have, so all checks judge both paths.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use process_hub_core::__private::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
+use process_hub_core::__private::{HubExt, NodeExt};
 use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Lane, LinkEvent, Queued, Request, SendOptions};
 use process_hub_core::id::{ChildId, HubId, Kind, Member, RequestId};
-use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
 use process_hub_core::{Node, Time};
 
 use super::host::Process;

@@ -4,13 +4,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::driver::testing::{Instances, Output};
-use process_hub_core::driver::{ChildEvent, Effect, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Request};
 use process_hub_core::id::{Boot, ChildId, Kind, Member, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, Role};
-use process_hub_core::{ExitReason, Hub};
 
 use crate::cluster::{Ask, Cluster, node};
 use crate::state::{InFlight, Instance, InstancePhase, NODES, PeerStatus, State};

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Redundancy, Synchronization};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, NodeId};
-use process_hub_core::{Hub, Phase, Time};
+use process_hub_core::status::Phase;
+use process_hub_core::{Hub, Time};
 use stateright::{Model, Property};
 
 use crate::act::Action;

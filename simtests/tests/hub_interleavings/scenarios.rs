@@ -5,9 +5,9 @@
 //! Without `SIM_LONG=1`, only the small scenarios are explored completely.
 //! `MODEL=large` explores the larger spaces of the nightly run instead.
 
-use process_hub_core::Phase;
 use process_hub_core::config::{Factor, Model as Serving, Partition, Redundancy, Signal};
 use process_hub_core::spec::Role;
+use process_hub_core::status::Phase;
 use stateright::{Checker, Model};
 
 use crate::cluster::{Ask, Cluster, Scenario, Sometimes, pairs};

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
 use process_hub_core::driver::testing::{Due, Instances, Output};
-use process_hub_core::driver::{ChildEvent, Effect, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Request};
 use process_hub_core::hashing::{Ring, stable_hash};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
 use process_hub_core::internals::HubInput;
 use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::Steer as Steering;
-use process_hub_core::{ExitReason, Hub, Time};
+use process_hub_core::{Hub, Time};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 use smol_str::SmolStr;
@@ -60,7 +60,8 @@ fn hub(scenario: &Scenario, at: usize, now: Time) -> Hub {
 
 /// Finds a child id for which the real hash ring orders the nodes as the model does for its first child.
 fn child(scenario: &Scenario) -> ChildId {
-    let ring = Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::Attributes::default().weight)));
+    let ring =
+        Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::status::Attributes::default().weight)));
     let fits = |id: &String| {
         ring.owners(stable_hash(id.as_bytes()), NODES)
             .map(index)

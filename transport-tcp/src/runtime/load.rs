@@ -4,7 +4,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use cpu_time::ProcessTime;
-use process_hub_core::LoadSample;
+use process_hub_core::driver::LoadSample;
 use tokio::runtime::Handle;
 
 use super::processors;

@@ -14,7 +14,8 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::Duration;
 
-use process_hub_core::{LoadSample, Time};
+use process_hub_core::Time;
+use process_hub_core::driver::LoadSample;
 use process_hub_typed::Runtime;
 use tokio::runtime::Handle;
 

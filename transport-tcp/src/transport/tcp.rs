@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::task::Poll;
 
-use process_hub_core::host::tcp::{NEXT_ADDRESS_DELAY, repeat_delay};
+use process_hub_core::__private::host::tcp::{NEXT_ADDRESS_DELAY, repeat_delay};
 use process_hub_core::id::Addr;
 use process_hub_typed::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use tokio::net::{TcpListener, TcpStream, lookup_host};
@@ -135,7 +135,8 @@ fn connection(stream: TcpStream, peer: Peer) -> io::Result<Connection<TcpStream>
     stream.set_nodelay(true)?;
     // An error is ignored, because links also work without this option.
     #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(process_hub_core::host::tcp::MAX_UNSENT_BYTES);
+    let _ =
+        socket2::SockRef::from(&stream).set_tcp_notsent_lowat(process_hub_core::__private::host::tcp::MAX_UNSENT_BYTES);
     Ok(Connection { stream, peer, channel: Channel::default() })
 }
 

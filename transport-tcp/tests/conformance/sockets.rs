@@ -5,7 +5,7 @@ use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use process_hub_core::host::tcp::LINGER;
+use process_hub_core::__private::host::tcp::LINGER;
 use process_hub_core::links::LinkId;
 use process_hub_embed::conformance::check_sockets;
 use process_hub_embed::{BoxError, SocketEvent, Sockets};

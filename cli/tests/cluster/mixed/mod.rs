@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_codec::{Error, decode, decode_state, encode, encode_args, encode_bincode, encode_state};
-use process_hub_core::ExitReason;
 use process_hub_core::config::{HubConfig, Migration, NodeConfig};
-use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Input, Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::{StartOptions, Target};
 use process_hub_core::spec::ChildSpec;

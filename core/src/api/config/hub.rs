@@ -10,8 +10,8 @@ use smol_str::SmolStr;
 
 use super::strategy::{Distribution, Migration, Partition, Redundancy, Synchronization};
 use super::{ConfigError, check_duration, limits, stored};
-use crate::hashing::stable_hash;
 use crate::id::HubId;
+use crate::util::hash::stable_hash;
 #[cfg(feature = "sabotage")]
 use crate::util::sabotage::Sabotage;
 

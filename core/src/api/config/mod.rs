@@ -1,12 +1,12 @@
 //! The configuration of nodes and hubs.
 
 mod hub;
-mod node;
+pub(crate) mod node;
 mod options;
 mod shared;
 pub(crate) mod stored;
 mod strategy;
-mod text;
+pub(crate) mod text;
 
 use alloc::format;
 use alloc::string::ToString;
@@ -20,14 +20,10 @@ pub use hub::HubConfig;
 pub use node::{MembershipConfig, NodeConfig};
 pub use options::HubOptions;
 pub(crate) use shared::SharedValues;
-#[doc(hidden)]
-pub use stored::spell_out_stored;
 pub(crate) use strategy::MoveSettings;
 pub use strategy::{
     Distribution, Factor, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
-#[doc(hidden)]
-pub use text::parse_span;
 
 /// Fixed size limits. They bound the memory that a peer can make a node use.
 ///

@@ -7,10 +7,13 @@ use core::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigError, check_duration, limits};
-use crate::hashing::MAX_WEIGHT;
+use crate::api::status::Attributes;
 use crate::id::{Addr, NodeId};
 use crate::spec::Labels;
-use crate::wire::protocol::Attributes;
+
+/// The highest node weight, which is the number of points that a node has in each section (stratum) of the ring.
+/// Greater weights are clamped to this value.
+pub const MAX_WEIGHT: u32 = 64;
 
 /// The configuration of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,9 +10,10 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::{SmolStr, ToSmolStr, format_smolstr};
 
 use super::{ConfigError, limits};
+use crate::api::bounded;
+use crate::api::status::account::Accounting;
 use crate::id::Kind;
-use crate::node::leave::Accounting;
-use crate::wire::{PROTOCOL, bounded, versions_up_to};
+use crate::wire::{PROTOCOL, versions_up_to};
 
 /// Additional settings of a hub on one node. Start from the default, and set the fields that you need.
 ///

@@ -12,8 +12,8 @@ use super::stored::{shorten, shorten_all, spell_out_stored};
 use super::{
     ConfigError, Distribution, HubConfig, LoadBalancer, Migration, Partition, Redundancy, Signal, Synchronization,
 };
-use crate::hashing::stable_hash;
-use crate::membership::settings::Difference;
+use crate::api::status::Difference;
+use crate::util::hash::stable_hash;
 
 impl HubConfig {
     /// The settings that all members of a hub must agree on, as (field name, value as text): where children run, how

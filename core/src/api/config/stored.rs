@@ -30,7 +30,6 @@ fn strategy_name(text: &str) -> &str {
 
 /// Converts the stored value of a setting to text that [`HubConfig::set`](super::HubConfig::set) reads with the same
 /// meaning. Any other text stays as it is.
-#[doc(hidden)]
 #[must_use]
 pub fn spell_out_stored(text: &str) -> SmolStr {
     let name = strategy_name(text);

@@ -613,7 +613,6 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
 ///
 /// # Errors
 /// A sentence that shows the accepted forms.
-#[doc(hidden)]
 pub fn parse_span(text: &str) -> Result<Duration, String> {
     let span = match text.trim().strip_suffix('d') {
         Some(days) => parse_duration(&format!("{days}h")).map(|span| span * 24),

@@ -9,17 +9,17 @@ use core::hash::Hash;
 use core::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Packet;
+use crate::api::status::LeaveAccount;
 use crate::driver::{Belongings, CallKey, DropCause, Reply, Trace};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{Addr, ChildId, HubId, Member, NodeId, Pid, RequestId, Token};
-use crate::node::leave::LeaveAccount;
 use crate::saved::SavedState;
 use crate::spec::{ChildSpec, Role};
-use crate::wire::protocol::StateUse;
 
 /// An action for the driver.
 ///
@@ -409,4 +409,17 @@ impl Fingerprint {
     pub fn value(&self) -> u64 {
         self.0.digest()
     }
+}
+
+/// How an instance is to use the state of another copy.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum StateUse {
+    /// The instance replaces the other copy, and continues from that copy's state.
+    Handover,
+    /// When a partition healed, the instance was kept and the other copy had to end. The instance may merge that copy's
+    /// state into its own.
+    Merge {
+        /// The fencing token of the copy that had to end. A state is merged at most once per token.
+        token: Token,
+    },
 }

@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::Packet;
+use crate::api::bounded;
 use crate::driver::{Belongings, DropCause, Request, Trace};
 use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
 use crate::saved::SavedState;
 use crate::spec::ChildSpec;
-use crate::wire::bounded;
 
 /// An event that the driver (the event loop that does the node's I/O) passes to the node.
 // Flight records (saved logs of inputs) hold these types, so new variants go at the end.
@@ -170,7 +170,7 @@ pub enum Input {
         count: u64,
     },
     /// The driver has ended a child's unfinished work. During a leave, the node enters this in its
-    /// [`LeaveAccount`](crate::LeaveAccount).
+    /// [`LeaveAccount`](crate::status::LeaveAccount).
     CutOff {
         /// The hub.
         hub: HubId,

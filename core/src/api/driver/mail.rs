@@ -6,9 +6,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Trace;
+use crate::api::bounded;
 use crate::id::Kind;
 use crate::time::Time;
-use crate::wire::bounded;
 
 /// How a [`Request::Send`](super::Request::Send) travels. Start from [`call`](Self::call) or [`cast`](Self::cast).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]

@@ -5,23 +5,19 @@
 //! and new settings go into [`HubOptions`](crate::config::HubOptions). The [crate's page](crate) shows the loop.
 
 mod effect;
-mod held;
+pub(crate) mod held;
 mod input;
 mod mail;
 mod packet;
 mod request;
 mod trace;
 
-pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
-#[doc(hidden)]
-pub use held::Held;
+pub use effect::{Effect, Effects, Fingerprint, Lane, StateUse, StopReason};
 pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, SearchEvent};
 pub use mail::{Belongings, DropCause, SendOptions};
 pub use packet::{Contents, Packet};
 pub use request::{Reply, Request};
 pub use trace::{Trace, TraceContext};
-
-pub use crate::wire::protocol::StateUse;
 
 #[cfg(feature = "testing")]
 pub use crate::testing::fuzzing as testing;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::SendOptions;
+use crate::api::bounded;
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::id::{ChildId, HubId, Pid};
 use crate::membership::peers::departure::Stayed;
@@ -20,7 +21,6 @@ use crate::request::{
 use crate::saved::{RestoreError, SavedPart};
 use crate::spec::ChildSpec;
 use crate::steering::{Change, Explanation, Plan, Steer, SteerError, Steered};
-use crate::wire::bounded;
 
 /// A request to a node. Exactly one [`Reply`] answers it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{SavedPart, SavedState};
-use crate::hashing::stable_hash;
 use crate::id::HubId;
+use crate::util::hash::stable_hash;
 use crate::wire::{DecodeError, EncodeError};
 
 /// The extension of the file with a hub's declared children.

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use bincode::config::standard;
 use bytes::Bytes;
 
-use crate::driver::Held;
+use crate::driver::held::Held;
 use crate::id::{ChildId, HubId};
 use crate::monitor::{WatchFrom, WatchMark};
 

@@ -2,10 +2,10 @@
 
 use alloc::vec::Vec;
 
+use crate::api::status::Difference;
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
 use crate::membership::peers::peer::Peer;
-use crate::membership::settings::Difference;
 use crate::membership::{Membership, Update};
 use crate::quorum::LeaseAnswer;
 use crate::site::supervision::Supervisor;

@@ -4,11 +4,12 @@
 
 use alloc::vec::Vec;
 
+use crate::api::status::Difference;
 use crate::config::HubConfig;
 use crate::hook::HookEvent;
 use crate::id::NodeId;
 use crate::membership::settings::peer_settings::PeerSettings;
-use crate::membership::settings::{Agreement, Difference, SettingsSwitch, SwitchScope};
+use crate::membership::settings::{Agreement, SettingsSwitch, SwitchScope};
 use crate::membership::{Membership, Update};
 use crate::step::{Delivery, Step};
 use crate::time::Time;

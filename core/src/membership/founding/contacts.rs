@@ -8,9 +8,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{BROKEN_LINK_TTL, SearchReason};
+use crate::api::status::{MemberInfo, MemberState};
 use crate::driver::{DialFailure, Input, LinkEvent, SearchEvent};
 use crate::id::{HubId, Member};
-use crate::node::{MemberInfo, MemberState};
 use crate::time::Time;
 use crate::util::small_map::SmallMap;
 

@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::api::status::Difference;
 use crate::hook::HookEvent;
 use crate::id::{Boot, Member};
-use crate::membership::settings::Difference;
 use crate::membership::settings::peer_settings::PeerSettings;
 use crate::membership::view::View;
 use crate::step::Step;

@@ -7,10 +7,10 @@ use core::fmt;
 
 use smol_str::SmolStr;
 
+use crate::api::status::Difference;
 use crate::config::{Distribution, HubConfig};
 use crate::id::{HubId, Member, NodeId};
 use crate::membership::peers::Peers;
-use crate::membership::settings::Difference;
 use crate::wire::protocol::Phase;
 
 /// A member that cannot agree with this node on a hub's shared settings, so that the two do not share the hub.

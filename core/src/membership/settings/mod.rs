@@ -29,11 +29,9 @@ use smol_str::SmolStr;
 use self::orders::OperatorOrders;
 pub(crate) use self::orders::SavedSettings;
 pub(crate) use self::switch::{SettingsSwitch, SwitchScope};
+use crate::api::status::Difference;
 use crate::config::stored::{shorten, shorten_all};
 use crate::config::{HubConfig, SharedValues};
-
-/// A setting that differs: its name, this node's value, and the other side's value.
-pub type Difference = (SmolStr, SmolStr, SmolStr);
 
 /// The highest generation number of the settings. The cap keeps a forged number from overflowing when it is
 /// incremented.

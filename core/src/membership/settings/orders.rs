@@ -17,8 +17,8 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::Agreement;
-use crate::config::stored::read_as_written;
-use crate::config::{HubConfig, SharedValues, spell_out_stored};
+use crate::config::stored::{read_as_written, spell_out_stored};
+use crate::config::{HubConfig, SharedValues};
 use crate::util::small_map::SmallMap;
 
 /// The maximum number of configured values that one operator's order replaces. It limits the memory that hostile input

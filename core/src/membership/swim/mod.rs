@@ -33,10 +33,10 @@ use self::identity::Id;
 use self::link_grace::LinkPace;
 use self::names::NodeTable;
 use self::queue::TimerQueue;
+use crate::api::status::{MemberInfo, MemberState};
 use crate::config::{MembershipConfig, NodeConfig};
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::node::{MemberInfo, MemberState};
 use crate::time::Time;
 use crate::wire::protocol::Message;
 

@@ -14,11 +14,11 @@ use core::time::Duration;
 
 use crate::config::HubConfig;
 use crate::id::NodeId;
-use crate::links::body_weight;
 use crate::membership::peers::Peers;
 use crate::membership::peers::peer::Peer;
 use crate::membership::settings::Settings;
 use crate::membership::view::View;
+use crate::node::links::body_weight;
 use crate::step::outbox::Outbox;
 use crate::time::{Time, earlier};
 use crate::wire::protocol::{HubMessage, Phase};

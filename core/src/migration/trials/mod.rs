@@ -18,8 +18,8 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use crate::NotReady;
 use crate::id::{ChildId, Kind};
+use crate::membership::peers::readiness::NotReady;
 use crate::migration::Migrations;
 use crate::placement::Placement;
 use crate::registry::{Key, Row};

@@ -19,8 +19,8 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::successors::{SLOW_CALLBACK, Successors};
 use super::{Facts, RefusedState};
-use crate::NotReady;
 use crate::id::{ChildId, Kind};
+use crate::membership::peers::readiness::NotReady;
 use crate::registry::{Dot, Key, RangeStart, Record, Row};
 use crate::site::Site;
 use crate::time::Time;

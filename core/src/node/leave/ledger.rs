@@ -2,30 +2,8 @@
 
 use alloc::collections::BTreeMap;
 
-use super::{Accounting, LeaveAccount};
+use crate::api::status::account::{Accounting, LeaveAccount, Loss, Lost};
 use crate::id::{ChildId, HubId, Kind};
-
-/// A loss of one child.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Loss {
-    /// The child's only copy is stopped, because no node takes it.
-    Unplaced,
-    /// An instance still runs when the leave ends.
-    Running,
-    /// The state that handover should have carried.
-    State,
-    Casts(u64),
-    Callbacks(u64),
-    Tasks(u64),
-}
-
-/// A loss, as a hub reports it. A child that is no longer declared has no kind.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Lost {
-    pub(crate) id: ChildId,
-    pub(crate) kind: Option<Kind>,
-    pub(crate) loss: Loss,
-}
 
 /// The other nodes, at the time of a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,11 +5,11 @@
 //! |---|---|---|
 //! | prepare | `exit` | for a process that must end: when to announce the leave, to try again, or to force it |
 //! | | `drain` | for an operator: when to drain, to leave, or to stay |
-//! | | the driver's `handle/departure.rs` | only waits for the activities of durable children, unless no node would take over |
+//! | | the typed crate's `handle/departure.rs` | only waits for the activities of durable children, unless no node would take over |
 //! | wait for a turn | `node/attempts.rs` | whether the quorum and the children can do without the node |
-//! | | `peers/departure.rs` | whether one hub's quorum needs the node, and the order of nodes that leave together |
-//! | move | `node/leave.rs` | when a hub has left, and what happens at the deadline |
-//! | | `peers/leave.rs` | whether a joining node needs the registry from this node first |
+//! | | `membership/peers/departure.rs` | whether one hub's quorum needs the node, and the order of nodes that leave together |
+//! | move | `node/leaving.rs` | when a hub has left, and what happens at the deadline |
+//! | | `membership/peers/leave.rs` | whether a joining node needs the registry from this node first |
 //! | | `migration/leaving.rs` | whether a child serves on, because no member can take its state yet |
 //! | account | `ledger` | which losses count, and which only warn |
 //! | | `node/accounts.rs` | when an account opens, and when it is settled |
@@ -18,14 +18,12 @@
 //! An entry that has nothing to prepare begins at a later stage: `try_leave` at the second, and `leave` at the third.
 //! `timeout` divides the time among the stages.
 
-mod account;
 pub mod drain;
 pub mod exit;
 mod ledger;
 mod situation;
 mod timeout;
 
-pub use account::{Accounting, LeaveAccount};
-pub(crate) use ledger::{Company, Ledger, Loss, Lost};
+pub(crate) use ledger::{Company, Ledger};
 pub use situation::Situation;
 pub use timeout::{time_to_move, time_to_wait};

@@ -8,14 +8,13 @@
 //! [`Opening`], [`Table`] and [`SendQueue`].
 
 mod bulk;
-#[doc(hidden)]
-pub mod choice;
+pub(crate) mod choice;
 mod names;
 mod opening;
-mod pulse;
+pub(crate) mod pulse;
 mod queue;
 mod stream;
-mod survey;
+pub(crate) mod survey;
 mod table;
 mod weight;
 
@@ -29,19 +28,17 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha20Rng;
 
 pub use opening::{OpenError, Opening, Proved, holder};
-#[doc(hidden)]
-pub use pulse::Pulse;
 pub use queue::{Pushed, SendQueue};
-#[doc(hidden)]
-pub use survey::Survey;
+use survey::Survey;
 pub use table::{LinkId, OpenLink, Table};
 pub(crate) use weight::body_weight;
 
 use crate::driver::{ChildEvent, DialFailure, Effect, Input, Lane, LinkEvent, Packet, SearchEvent};
 use crate::id::{Addr, Member, NodeId, Pid};
 use crate::util::log_backoff::Troubles;
+use crate::wire::protocol::Phase;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
-use crate::{Node, Phase, Time};
+use crate::{Node, Time};
 use choice::Listener;
 use names::Names;
 use stream::{Progress, Stage, Stream};

@@ -3,9 +3,9 @@
 use alloc::vec::Vec;
 use core::mem;
 
+use crate::api::status::{MemberInfo, MemberState};
 use crate::config::limits;
 use crate::id::{Addr, Boot, Member, NodeId};
-use crate::node::{MemberInfo, MemberState};
 use crate::wire::{
     FrameError, FrameReader, HANDSHAKE_LIMIT, Handshake, HandshakeConfig, HandshakeError, Nonce, Peer, Step,
     write_frame,

@@ -126,7 +126,7 @@ mod tests {
 
     use super::*;
     use crate::id::{Boot, ChildId, HubId, Member, NodeId};
-    use crate::links::weight::OVERHEAD;
+    use crate::node::links::weight::OVERHEAD;
     use crate::wire::protocol::{
         Assignment, Batch, HandoverStep, HubMessage, Message, WireAssign, WireDot, WireMemory,
     };

@@ -5,6 +5,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::api::status::{MemberInfo, MemberState};
 use crate::config::{HubConfig, NodeConfig, limits};
 use crate::driver::{
     CallKey, ChildEvent, Effect, Effects, ExitReason, Fingerprint, Input, Lane, LoadSample, Packet, Reply, Request,
@@ -13,7 +14,7 @@ use crate::hook::HookEvent;
 use crate::id::{Boot, ChildId, HubId, Member, NodeId, Pid, RequestId};
 use crate::spec::ChildSpec;
 use crate::wire::codec::{decode, encode};
-use crate::{MemberInfo, MemberState, Node, Time};
+use crate::{Node, Time};
 use bytes::Bytes;
 
 use super::instances::Instances;

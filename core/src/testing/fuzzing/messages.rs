@@ -4,21 +4,20 @@ use alloc::sync::Arc;
 use alloc::vec;
 use alloc::vec::Vec;
 
-use crate::StopReason;
+use crate::api::status::LeaveAccount;
 use crate::config::HubConfig;
-use crate::driver::{LoadSample, Packet};
+use crate::driver::{LoadSample, Packet, StateUse, StopReason};
 use crate::id::{Member, Token};
 use crate::monitor::EndReason;
-use crate::node::leave::LeaveAccount;
 use crate::request::CallError;
 use crate::spec::MetaValue;
 use crate::wire::codec::encode;
 use crate::wire::protocol::{
     Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage,
     Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Refusal, Refusals, RowState, Snapshot, Stamp,
-    Standing, StateUse, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast,
-    WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireMetadata,
-    WireRow, WireSeen, WireStop, WireTerms,
+    Standing, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
+    WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireMetadata, WireRow, WireSeen,
+    WireStop, WireTerms,
 };
 use bytes::Bytes;
 

@@ -9,8 +9,8 @@ use smol_str::SmolStr;
 use super::error::HandshakeError;
 use super::secret::HASH_LEN;
 use crate::config::limits;
-use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member};
+use crate::util::hash::stable_hash;
 use crate::wire::{bounded, codec};
 
 /// The largest message before a link is authenticated, in bytes.

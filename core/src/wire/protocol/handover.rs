@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::id::Token;
+use crate::driver::StateUse;
 use crate::time::Time;
 use crate::wire::bounded;
 
@@ -76,18 +76,5 @@ pub enum HandoverStep {
         belongings: [u64; 3],
         /// When this offer was sent, on the clock that the belongings refer to.
         sent_at: Time,
-    },
-}
-
-/// How an instance is to use the state of another copy.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum StateUse {
-    /// The instance replaces the other copy, and continues from that copy's state.
-    Handover,
-    /// When a partition healed, the instance was kept and the other copy had to end. The instance may merge that copy's
-    /// state into its own.
-    Merge {
-        /// The fencing token of the copy that had to end. A state is merged at most once per token.
-        token: Token,
     },
 }

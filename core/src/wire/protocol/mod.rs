@@ -28,14 +28,16 @@ use core::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::api::status::LeaveAccount;
 use crate::driver::LoadSample;
 use crate::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
 use crate::monitor::EndReason;
-use crate::node::leave::LeaveAccount;
 use crate::request::CallError;
 use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
+pub use crate::api::status::Attributes;
+pub use crate::driver::StateUse;
 pub use attached::{VersionedKey, VersionedMetadata, WireAttached, WireMetadata};
 pub use batch::{Batch, Prompt, Snapshot, WireAck};
 pub use call::{CallInquiry, CallReport, WireTrace};
@@ -43,11 +45,11 @@ pub use entries::{
     Assignment, Pause, RowState, WireAssign, WireDot, WireEntry, WireFailure, WireGone, WireRow, WireStop,
 };
 pub use grant::{Act, Stamp, WireGrant};
-pub use handover::{HandoverStep, StateUse};
+pub use handover::HandoverStep;
 pub use history::WireHistory;
 pub(crate) use mail::CallRef;
 pub use mail::{CallTerms, Form, MailRequest, Wait, WireCast};
-pub use member::{Attributes, Phase};
+pub use member::Phase;
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use refusals::{KnownKinds, Refusal, Refusals};
 pub use seen::{WireContext, WireLife, WireSeen};

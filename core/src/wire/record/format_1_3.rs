@@ -20,7 +20,8 @@ use bytes::Bytes;
 use serde::Deserialize;
 use smol_str::SmolStr;
 
-use crate::config::{HubOptions, spell_out_stored};
+use crate::config::HubOptions;
+use crate::config::stored::spell_out_stored;
 use crate::driver::{Belongings, ChildEvent, Input, Packet, Queued, Request, SendOptions};
 use crate::id::{HubId, RequestId};
 use crate::steering::Steer;

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use process_hub_core::MemberState;
+use process_hub_core::status::MemberState;
 
 use super::Level::{Error, Note, Warning};
 use super::{Finding, Findings, ScopedFindings, Silence, hub_checks, list};

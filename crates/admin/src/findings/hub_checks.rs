@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_core::MemberState;
-use process_hub_core::config::{Partition, spell_out_stored};
+use process_hub_core::__private::spell_out_stored;
+use process_hub_core::config::Partition;
+use process_hub_core::status::MemberState;
 
 use super::Level::{Error, Note, Warning};
 use super::{ScopedFindings, list, work_checks};

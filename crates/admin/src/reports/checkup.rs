@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use process_hub_core::MemberState;
+use process_hub_core::status::MemberState;
 use process_hub_durable::{DurableHub, Workload, is_shard};
 use process_hub_typed::layer::{Layer, Traffic};
 use process_hub_typed::{Hub, HubCheckup, NodeHandle, Runtime};

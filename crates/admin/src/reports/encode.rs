@@ -1,9 +1,9 @@
 //! Converts between the hub's types and the JSON types of the API.
 
 use data_encoding::HEXLOWER;
-use process_hub_core::Difference;
 use process_hub_core::request::{Failure, StartResult, StopResult};
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata};
+use process_hub_core::status::Difference;
 use process_hub_typed::{ChildLookup, Hub};
 use serde_json::{Map, Value, json};
 

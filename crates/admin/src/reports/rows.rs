@@ -1,7 +1,7 @@
 //! Describes a node and its hubs from local state. A route and the node's report show the same rows.
 
 use process_hub_core::id::NodeId;
-use process_hub_core::{Difference, Mismatch};
+use process_hub_core::status::{Difference, Mismatch};
 use process_hub_typed::{Hub, NodeHandle, NotReady};
 
 use crate::reports::{encode, quorum};
@@ -53,7 +53,7 @@ pub(crate) fn member_rows(node: &NodeHandle) -> Vec<MemberRow> {
         .collect();
     let protocols: Vec<_> = node.hubs().iter().map(|hub| hub.operator().protocols()).collect();
     let members = node.members();
-    let row = |info: &process_hub_core::MemberInfo| {
+    let row = |info: &process_hub_core::status::MemberInfo| {
         let differing = hubs.iter().filter_map(|(hub, mismatches)| {
             let mismatch = mismatches.iter().find(|mismatch| mismatch.member == info.member)?;
             Some((hub.clone(), encode::differences(&mismatch.fields)))

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 use axum::Json;
 use axum::extract::State;
 use futures_util::future::join_all;
-use process_hub_core::MemberState;
+use process_hub_core::status::MemberState;
 use process_hub_typed::{NodeHandle, NodeId};
 use serde_json::{Value, json};
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use futures_util::future::join;
-use process_hub_core::leave::drain::{Action, Census, DrainAndLeave, Drained, Obstacle};
+use process_hub_core::__private::leave::drain::{Action, Census, DrainAndLeave, Drained, Obstacle};
 use process_hub_core::steering::SteerError as Why;
 use process_hub_durable::Stopping;
 use process_hub_typed::layer::Layer;

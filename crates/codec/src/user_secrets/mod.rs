@@ -12,7 +12,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use process_hub_core::log;
+use process_hub_core::__private::log;
 
 use crate::files;
 

@@ -54,7 +54,7 @@ pub(crate) struct Config {
 
 impl Config {
     pub(crate) fn is_audited(&self) -> bool {
-        process_hub_core::CHECKS_INVARIANTS && !self.skips_audit
+        process_hub_core::__private::CHECKS_INVARIANTS && !self.skips_audit
     }
 
     pub(crate) fn kinds_with_activities(&self) -> impl Iterator<Item = usize> {

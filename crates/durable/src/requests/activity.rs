@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use process_hub_typed::core::causes::with_causes;
+use process_hub_typed::core::__private::causes::with_causes;
 use process_hub_typed::{ChildId, Hub, MissingResource, layer};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

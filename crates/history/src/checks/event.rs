@@ -1,8 +1,6 @@
 //! The events of a history.
 
-use process_hub_core::StopReason;
-use process_hub_core::driver::Belongings;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{Belongings, ChildEvent, StopReason};
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::monitor::EndReason;

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use process_hub_core::__private::WatchList;
 use process_hub_core::driver::Belongings;
 use process_hub_core::id::{NodeId, Pid};
-use process_hub_core::monitor::{WatchFrom, WatchList};
+use process_hub_core::monitor::WatchFrom;
 
 use crate::checks::calls::Calls;
 use crate::checks::check::{Check, Verdict};

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, ExitReason, StopReason};
 use process_hub_core::id::{NodeId, Pid};
 use process_hub_core::monitor::EndReason;
-use process_hub_core::{ExitReason, StopReason};
 
 use crate::checks::check::{Check, Verdict};
 use crate::checks::instances::Instances;

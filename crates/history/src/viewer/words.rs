@@ -2,12 +2,13 @@
 
 use std::fmt::Write;
 
-use process_hub_core::driver::{ChildEvent, Contents, Effect, Input, LinkEvent, Packet, Reply, Request};
+use process_hub_core::driver::{
+    ChildEvent, Contents, DialFailure, Effect, ExitReason, Input, LinkEvent, Packet, Reply, Request,
+};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::request::{StartOutcome, StopOutcome};
 use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
-use process_hub_core::{DialFailure, ExitReason};
 
 use crate::viewer::history::{Act, What};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use process_hub_typed::core::driver::Effect;
+use process_hub_typed::core::Node;
+use process_hub_typed::core::driver::{Effect, ExitReason};
 use process_hub_typed::core::hook::HookEvent;
-use process_hub_typed::core::{ExitReason, Node};
 use process_hub_typed::{ChildId, ChildSpec, HubConfig, HubId, Migration, Redundancy, StopReason};
 
 use crate::log::Event;

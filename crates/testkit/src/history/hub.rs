@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub_history::checks::contract::Premises;
 use process_hub_history::checks::{Check, Checker, Event, Part, Violation};
-use process_hub_typed::core::driver::{ChildEvent, Effect, Effects, Input};
-use process_hub_typed::core::{ExitReason, Node, StateUse};
+use process_hub_typed::core::Node;
+use process_hub_typed::core::driver::{ChildEvent, Effect, Effects, ExitReason, Input, StateUse};
 use process_hub_typed::{ChildId, ChildLookup, ChildSpec, Hub, HubId, NodeId, Pid, Restart, Role, Token};
 
 use super::child::{Child, HUB_CHECKS, Snapshot};
@@ -59,7 +59,7 @@ pub(super) struct Instance {
     is_standby: bool,
     hands_over: bool,
     serves: bool,
-    stop_order: Option<process_hub_core::StopReason>,
+    stop_order: Option<process_hub_core::driver::StopReason>,
     /// The states that the instance is to take.
     pending_snapshots: VecDeque<(Bytes, StateUse)>,
     merged: Vec<Pid>,

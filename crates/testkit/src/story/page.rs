@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 
 use process_hub_history::checks::story::Excerpt;
 use process_hub_history::viewer::{About, History, Recorder, Story, What};
-use process_hub_typed::core::driver::{Effect, Effects, Input, Packet};
+use process_hub_typed::core::Node;
+use process_hub_typed::core::driver::{Effect, Effects, Input, Lane, Packet};
 use process_hub_typed::core::id::NodeId;
 use process_hub_typed::core::wire::record::RecordedStep;
-use process_hub_typed::core::{Lane, Node};
 use process_hub_typed::record::Piece;
 
 use super::LineKind;

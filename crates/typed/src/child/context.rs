@@ -6,9 +6,10 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use process_hub_core::Time;
+use process_hub_core::driver::ExitReason;
 use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Restart, Role};
-use process_hub_core::{ExitReason, Time};
 use smol_str::SmolStr;
 
 use crate::child::clock::Clock;

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use process_hub_core::CHECKS_INVARIANTS;
+use process_hub_core::__private::CHECKS_INVARIANTS;
 
 thread_local! {
     static WATCHER: Cell<fn(&'static str)> = const { Cell::new(|_| {}) };

@@ -23,8 +23,8 @@ use std::task::{self, Poll};
 use std::time::Duration;
 
 use process_hub_codec::parameters::Signature;
-use process_hub_core::StopReason;
-use process_hub_core::causes::with_causes;
+use process_hub_core::__private::causes::with_causes;
+use process_hub_core::driver::StopReason;
 use process_hub_core::id::ChildId;
 use process_hub_core::monitor::EndReason;
 use process_hub_core::spec::{Restart, Role};

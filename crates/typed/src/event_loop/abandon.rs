@@ -1,10 +1,10 @@
 //! The driver's share in the account of a leave: the kinds that have no state to lose, and the contents of the
 //! instances that still run at the deadline.
 
+use process_hub_core::__private::Accounting;
 use process_hub_core::Time;
 use process_hub_core::driver::{ChildEvent, Input};
 use process_hub_core::id::HubId;
-use process_hub_core::leave::Accounting;
 
 use crate::event_loop::Driver;
 use crate::shared::Hub;

@@ -3,15 +3,18 @@
 use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 use std::time::Duration;
 
+use process_hub_core::__private::{HubExt, NodeExt};
+use process_hub_core::Time;
 use process_hub_core::driver::{
-    Belongings, ChildEvent, DropCause, Effect, Effects, Input, LinkEvent, Packet, Reply, Trace,
+    Belongings, ChildEvent, DropCause, Effect, Effects, Input, Lane, LinkEvent, LoadSample, Packet, Reply, StopReason,
+    Trace,
 };
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, Pid, RequestId, Token};
 use process_hub_core::links::Pushed;
 use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::status::{NotReady, Phase};
 use process_hub_core::steering::Steered;
-use process_hub_core::{Lane, LoadSample, NotReady, Phase, StopReason, Time};
 use smol_str::SmolStr;
 
 use crate::event_loop::children::{NewInstance, unfit};

@@ -48,6 +48,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_core::__private::NodeExt;
 use process_hub_core::config::{HubOptions, limits};
 use process_hub_core::driver::{ChildEvent, Effects, Input, Queued, Reply, Request};
 use process_hub_core::id::{Addr, HubId, RequestId};

@@ -8,7 +8,7 @@ use litemap::LiteMap;
 use process_hub_core::config::HubConfig;
 use process_hub_core::hook::HookKind;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{NotReady, Phase};
+use process_hub_core::status::{NotReady, Phase};
 use tokio::sync::{broadcast, oneshot};
 
 use crate::child::health_rules::HealthRules;

@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
+use process_hub_core::Time;
 use process_hub_core::driver::{Reply, Request, SendOptions};
 use process_hub_core::id::{ChildId, Kind, Pid};
 use process_hub_core::request::{CallError as Refusal, Target};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{Phase, Time};
+use process_hub_core::status::Phase;
 use tokio::sync::oneshot;
 
 use crate::child::Child;

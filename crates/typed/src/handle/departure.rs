@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use process_hub_core::Stayed;
+use process_hub_core::__private::leave::time_to_wait;
 use process_hub_core::driver::{Reply, Request};
-use process_hub_core::leave::time_to_wait;
+use process_hub_core::status::Stayed;
 use tokio::sync::oneshot;
 
 use crate::layer::Layer;

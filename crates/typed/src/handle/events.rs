@@ -4,7 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use futures_util::Stream;
-use process_hub_core::Phase;
+use process_hub_core::status::Phase;
 use tokio::sync::{broadcast, mpsc};
 
 use crate::handle::Pending;

@@ -1,9 +1,9 @@
 //! The handle of one hub on this node.
 
-use process_hub_core::Phase;
 use process_hub_core::id::{ChildId, Kind, Pid};
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::status::Phase;
 
 use crate::handle::events::Events;
 use crate::handle::{StartChildren, StopChildren};

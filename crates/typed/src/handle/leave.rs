@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub_core::Stayed;
 use process_hub_core::driver::{Reply, Request};
+use process_hub_core::status::Stayed;
 
 use crate::handle::departure::depart;
 use crate::shared::error::{Closed, LeaveHubError};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use process_hub_core::MemberInfo;
+use process_hub_core::status::MemberInfo;
 use tokio::sync::mpsc;
 
 use crate::runtime::wait::unless;

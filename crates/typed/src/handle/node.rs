@@ -4,11 +4,11 @@ use std::fmt;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use process_hub_core::__private::leave::Situation;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Addr, HubId, Member};
-use process_hub_core::leave::Situation;
-use process_hub_core::{LastCopies, LeaveAccount, MemberInfo, Stayed};
+use process_hub_core::status::{LastCopies, LeaveAccount, MemberInfo, Stayed};
 
 use crate::handle::departure::depart;
 use crate::handle::{HubBuilder, WatchMembers};

@@ -6,8 +6,8 @@ use std::time::Duration;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, Kind, NodeId, Pid};
 use process_hub_core::spec::{Labels, Restart};
+use process_hub_core::status::{Lock, Margin, Mismatch};
 use process_hub_core::steering::{Change, Explanation, Plan, SharedSettings, Steer, Steered, Steering};
-use process_hub_core::{Lock, Margin, Mismatch};
 
 use crate::layer::Layer;
 use crate::shared::error::{Closed, ResetError, SteerError};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub_core::{NotReady, Time};
+use process_hub_core::Time;
+use process_hub_core::status::NotReady;
 
 use crate::handle::NodeHandle;
 use crate::instance::current::CurrentInstance;

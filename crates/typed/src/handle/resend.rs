@@ -4,9 +4,9 @@
 //! Only a message that was certainly not handled is sent again.
 
 use bytes::Bytes;
+use process_hub_core::__private::host::resend::Attempts;
 use process_hub_core::Time;
 use process_hub_core::driver::SendOptions;
-use process_hub_core::host::resend::Attempts;
 use process_hub_core::request::{CallError as Refusal, Target};
 use process_hub_core::spec::ChildSpec;
 

@@ -5,12 +5,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub_core::NotReady;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{ChildFailure, GetOrStartError, StartOptions, StartOutcome};
 use process_hub_core::spec::{ChildSpec, Restart};
+use process_hub_core::status::NotReady;
 
 use crate::layer::{Layer, Symptom};
 use crate::runtime::wait::unless;

@@ -7,10 +7,11 @@ use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use process_hub_core::driver::{Belongings, DropCause, Held};
+use process_hub_core::__private::Held;
+use process_hub_core::Time;
+use process_hub_core::driver::{Belongings, DropCause, StopReason};
 use process_hub_core::id::HubId;
 use process_hub_core::monitor::WatchFrom;
-use process_hub_core::{StopReason, Time};
 use smol_str::SmolStr;
 
 use super::beginning::Duty;

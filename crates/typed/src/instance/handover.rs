@@ -4,8 +4,8 @@
 mod tests;
 
 use bytes::Bytes;
-use process_hub_core::driver::{Belongings, ChildEvent};
-use process_hub_core::{StateUse, Time};
+use process_hub_core::Time;
+use process_hub_core::driver::{Belongings, ChildEvent, StateUse};
 use smol_str::SmolStr;
 
 use crate::child::context::Context;

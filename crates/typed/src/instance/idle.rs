@@ -4,8 +4,8 @@
 
 use std::sync::Arc;
 
+use process_hub_core::__private::host::idle;
 use process_hub_core::driver::ChildEvent;
-use process_hub_core::host::idle;
 
 use crate::instance::background::Event;
 use crate::instance::mailbox::Mailbox;

@@ -22,12 +22,12 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::driver::{Belongings, Queued, Trace};
-use process_hub_core::host::idle;
-use process_hub_core::host::room::{Usage, cast_capacity};
+use process_hub_core::__private::host::idle;
+use process_hub_core::__private::host::room::{Usage, cast_capacity};
+use process_hub_core::Time;
+use process_hub_core::driver::{Belongings, CallKey, Queued, StateUse, StopReason, Trace};
 use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
-use process_hub_core::{CallKey, StateUse, StopReason, Time};
 
 use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;

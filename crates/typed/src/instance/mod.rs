@@ -74,8 +74,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll};
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::{ChildEvent, DropCause};
+use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
 use process_hub_core::id::Token;
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;

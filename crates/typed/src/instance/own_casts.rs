@@ -7,7 +7,7 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU16};
 
-use process_hub_core::ExitReason;
+use process_hub_core::driver::ExitReason;
 use process_hub_core::spec::Restart;
 
 use crate::observe::witness::{Narrator, Topic};

@@ -5,8 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-use process_hub_core::CallKey;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{CallKey, ChildEvent};
 use smol_str::SmolStr;
 
 use crate::child::codec::{self, Encoding};

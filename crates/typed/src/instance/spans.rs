@@ -3,8 +3,7 @@
 
 use std::pin::Pin;
 
-use process_hub_core::StateUse;
-use process_hub_core::driver::Trace;
+use process_hub_core::driver::{StateUse, Trace};
 use process_hub_core::id::ChildId;
 
 use crate::child::{Child, has_begin_serving};
@@ -43,7 +42,7 @@ impl<C: Child> LiveInstance<C> {
     /// Shows the trace of the next message to a simulation.
     #[inline]
     pub(super) fn show_trace(&self, todo: &Todo<C>) {
-        if process_hub_core::CHECKS_INVARIANTS
+        if process_hub_core::__private::CHECKS_INVARIANTS
             && let Todo::Inbox(NextAction::Message(MailboxEntry::Encoded(Envelope {
                 call, trace: Some(trace), ..
             }))) = todo

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent::{self, Exited, Replied, StartFailed, Started};
+use process_hub_core::driver::{ExitReason, StopReason};
 use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
-use process_hub_core::{ExitReason, StopReason};
 use serde::{Deserialize, Serialize};
 
 use crate::child::codec;
@@ -193,7 +193,7 @@ async fn undecodable_messages_are_refused_harmlessly() {
     let mailbox = alone.run::<Puppet>(1, StartMode::Well);
     assert_eq!(alone.event().await, Started);
 
-    let call = Some(process_hub_core::CallKey { caller: crate::testing::member("n2", 1), number: 5 });
+    let call = Some(process_hub_core::driver::CallKey { caller: crate::testing::member("n2", 1), number: 5 });
     mailbox
         .push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call, trace: None, shortcut: None }, 4)
         .unwrap()
@@ -318,7 +318,7 @@ fn a_minimal_child_is_small() {
 #[test]
 fn a_new_role_begins_the_idle_time_again() {
     let mailbox = super::mailbox::Mailbox::default();
-    for _ in 0..=process_hub_core::host::idle::TICKS {
+    for _ in 0..=process_hub_core::__private::host::idle::TICKS {
         mailbox.count_idle_tick(false);
     }
     assert!(mailbox.is_idle());

@@ -4,9 +4,10 @@ use std::future::pending;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use process_hub_core::__private::WatchList;
 use process_hub_core::driver::DropCause;
 use process_hub_core::id::{ChildId, HubId, RequestId};
-use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom, WatchList, WatchMark};
+use process_hub_core::monitor::{EndReason, MonitorError, WatchFrom, WatchMark};
 
 use crate::child::Child;
 use crate::instance::background::Event;

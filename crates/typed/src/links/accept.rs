@@ -6,12 +6,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use process_hub_core::__private::Survey;
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::log_backoff::Troubles;
 use process_hub_core::Time;
-use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
-use process_hub_core::links::{OpenError, Proved, Survey};
-use process_hub_core::log_backoff::Troubles;
+use process_hub_core::links::{OpenError, Proved};
 use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, oneshot};

@@ -6,8 +6,8 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use litemap::LiteMap;
+use process_hub_core::__private::choice::Listener;
 use process_hub_core::id::{Addr, Member, NodeId};
-use process_hub_core::links::choice::Listener;
 
 use crate::links::LinkId;
 

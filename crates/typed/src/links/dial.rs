@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use process_hub_core::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
+pub(crate) use process_hub_core::__private::choice::NoLinkReason;
+use process_hub_core::__private::choice::{choose, look_up_period};
 use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
-pub(crate) use process_hub_core::links::choice::NoLinkReason;
-use process_hub_core::links::choice::{choose, look_up_period};
 use process_hub_core::links::{OpenError, Proved};
 use process_hub_core::wire::HandshakeError;
 use tokio::sync::{Notify, mpsc};

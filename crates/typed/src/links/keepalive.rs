@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::driver::Packet;
-use process_hub_core::{Lane, Time};
+use process_hub_core::Time;
+use process_hub_core::driver::{Lane, Packet};
 
 use crate::links::LinkId;
 use crate::links::outbox::Outbox;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::causes::{MAX_LEN, with_causes};
-use process_hub_core::driver::Packet;
-use process_hub_core::host::tcp::LINGER;
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::host::tcp::LINGER;
+use process_hub_core::Time;
+use process_hub_core::driver::{Lane, Packet};
 use process_hub_core::id::Member;
 use process_hub_core::wire::FrameReader;
-use process_hub_core::{Lane, Time};
 use smol_str::{SmolStr, format_smolstr};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;

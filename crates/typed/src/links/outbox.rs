@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use process_hub_core::driver::Packet;
+use process_hub_core::Time;
+use process_hub_core::driver::{Lane, Packet};
 use process_hub_core::links::{Pushed, SendQueue};
-use process_hub_core::{Lane, Time};
 
 use crate::links::writer::Writer;
 

@@ -6,9 +6,9 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use process_hub_core::__private::shortcut::{Taken, Traffic};
 use process_hub_core::Time;
 use process_hub_core::driver::{Packet, Queued};
-use process_hub_core::shortcut::{Taken, Traffic};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::instance::direct::remote::SharedShortcut;

@@ -1,4 +1,4 @@
-//! Dials the [indirect](process_hub_core::links::Survey) addresses again and again, to find the other nodes behind a load balancer.
+//! Dials the [indirect](process_hub_core::__private::Survey) addresses again and again, to find the other nodes behind a load balancer.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use process_hub_core::__private::Pulse;
 use process_hub_core::driver::Packet;
 use process_hub_core::id::Member;
-use process_hub_core::links::Pulse;
 
 /// The most urgent messages queued per link. Further ones go through the normal queue.
 const MAX_QUEUED: usize = 256;

@@ -19,7 +19,7 @@ use process_hub_core::Time;
 /// assert!(disk_full.over(Time::from_millis(12_000)).is_none(), "that was said");
 /// ```
 #[derive(Clone, Debug, Default)]
-pub struct Trouble(process_hub_core::log_backoff::Trouble);
+pub struct Trouble(process_hub_core::__private::log_backoff::Trouble);
 
 impl Trouble {
     /// Records an occurrence. If it should be logged now, returns the occurrences since the last log line, this one

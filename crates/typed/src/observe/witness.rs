@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::__private::CHECKS_INVARIANTS;
+use process_hub_core::Node;
 use process_hub_core::config::HubConfig;
-use process_hub_core::driver::{Effects, Input, Reply, SendOptions, Trace};
+use process_hub_core::driver::{CallKey, Effects, Input, Reply, SendOptions, Trace};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{CHECKS_INVARIANTS, CallKey, Node};
 
 use crate::child::Child;
 use crate::child::context::Context;

@@ -10,7 +10,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Waker;
 
-use process_hub_core::{LoadSample, Time};
+use process_hub_core::Time;
+use process_hub_core::driver::LoadSample;
 
 /// An async runtime, its clocks and its randomness. Cheap to clone.
 ///

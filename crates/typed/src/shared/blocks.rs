@@ -3,8 +3,8 @@
 
 use std::io::{self, Write};
 
-use process_hub_core::saved::files::write_block;
-pub(crate) use process_hub_core::saved::files::{BadBlock, read_block as read};
+use process_hub_core::__private::files::write_block;
+pub(crate) use process_hub_core::__private::files::{BadBlock, read_block as read};
 
 /// Writes a block. Returns its size in bytes, header included.
 pub(crate) fn write(to: &mut impl Write, body: &[u8]) -> io::Result<u64> {

@@ -1,9 +1,9 @@
 //! Commands from handles to the driver, and helpers that send them and await the answer.
 
+use process_hub_core::__private::leave::Situation;
 use process_hub_core::Time;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, HubId, Pid};
-use process_hub_core::leave::Situation;
 use process_hub_core::monitor::{MonitorError, WatchFrom};
 use tokio::sync::{mpsc, oneshot};
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use process_hub_core::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::strategy::Distribute;
 

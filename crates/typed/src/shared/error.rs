@@ -5,9 +5,9 @@ use std::{fmt, io};
 use process_hub_core::config::ConfigError;
 use process_hub_core::id::{Addr, ChildId, HubId, IdError, Kind, NodeId};
 use process_hub_core::request;
+use process_hub_core::status::{LastCopies, NeededForQuorum};
 use process_hub_core::steering;
 use process_hub_core::wire::CookieError;
-use process_hub_core::{LastCopies, NeededForQuorum};
 
 use crate::child::codec::CodecError;
 use crate::child::resources::MissingResource;

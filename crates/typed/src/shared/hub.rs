@@ -8,7 +8,7 @@ use std::time::Duration;
 use litemap::LiteMap;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{HubId, Member};
-use process_hub_core::{NotReady, Phase};
+use process_hub_core::status::{NotReady, Phase};
 use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc};
 

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
 use process_hub_core::id::{Addr, Boot, Member};
-use process_hub_core::{MemberInfo, Time, links};
+use process_hub_core::status::MemberInfo;
+use process_hub_core::{Time, links};
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
@@ -38,7 +39,7 @@ pub(crate) struct NodeShared {
     /// The failure that made the node shut itself down, if any.
     pub(crate) failure: OnceLock<NodeFailure>,
     /// Set once the node has left the cluster.
-    pub(crate) leave_account: OnceLock<process_hub_core::LeaveAccount>,
+    pub(crate) leave_account: OnceLock<process_hub_core::status::LeaveAccount>,
     pub(crate) service_stage: watch::Sender<ServiceStage>,
     pub(crate) map_seed: u64,
     pub(crate) mailbox_capacity: usize,

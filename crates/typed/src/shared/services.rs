@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use litemap::LiteMap;
-use process_hub_core::CallKey;
-use process_hub_core::driver::{ChildEvent, Trace};
+use process_hub_core::driver::{CallKey, ChildEvent, Trace};
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::request::Target;
 

@@ -1,7 +1,7 @@
 //! The events and subscriptions that travel with a child's state.
 
 use bytes::Bytes;
-use process_hub_core::driver::Held;
+use process_hub_core::__private::Held;
 use process_hub_core::id::NodeId;
 use serde::{Deserialize, Serialize};
 

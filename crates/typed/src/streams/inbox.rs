@@ -8,8 +8,9 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{self, BoxStream};
+use process_hub_core::__private::Held;
 use process_hub_core::Time;
-use process_hub_core::driver::{DropCause, Held};
+use process_hub_core::driver::DropCause;
 use process_hub_core::id::{ChildId, HubId};
 use serde::{Deserialize, Serialize};
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use process_hub_typed::core::MemberState;
 use process_hub_typed::core::id::{Boot, NodeId};
 use process_hub_typed::core::spec::ChildSpec;
+use process_hub_typed::core::status::MemberState;
 use process_hub_typed::{Channel, Closed, Cookie, SpecExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

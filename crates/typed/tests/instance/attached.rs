@@ -222,7 +222,7 @@ async fn a_flood_starves_no_call_timer_stream_or_stop() {
 }
 
 mod alone {
-    use process_hub_typed::core::ExitReason;
+    use process_hub_typed::core::driver::ExitReason;
     use process_hub_typed::testing::TestChild;
 
     use super::*;

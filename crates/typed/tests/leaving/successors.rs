@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_typed::core::NotTaking;
 use process_hub_typed::core::config::{HubConfig, Migration};
+use process_hub_typed::core::status::NotTaking;
 use process_hub_typed::core::steering::Obstacle;
 use process_hub_typed::core::strategy::Migrate;
 use process_hub_typed::layer::Layer;

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub_typed::core::MemberState;
 use process_hub_typed::core::id::{Addr, Boot};
 use process_hub_typed::core::spec::ChildSpec;
+use process_hub_typed::core::status::MemberState;
 use process_hub_typed::{ConnectError, Connection, NodeFailure, NodeHandle, SpecExt, Transport};
 
 use crate::support::{Counter, Network, TestRuntime, config, log, options, until};

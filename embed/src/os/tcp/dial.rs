@@ -7,7 +7,7 @@ use std::vec::Vec;
 
 use mio::Registry;
 use mio::net::TcpStream;
-use process_hub_core::host::tcp::{NEXT_ADDRESS_DELAY, repeat_delay};
+use process_hub_core::__private::host::tcp::{NEXT_ADDRESS_DELAY, repeat_delay};
 
 /// A dial has no timeout, because the node closes a link that does not open in time.
 #[derive(Debug)]
@@ -107,7 +107,7 @@ fn is_connected(socket: &TcpStream) -> io::Result<bool> {
 mod tests {
     use core::time::Duration;
 
-    use process_hub_core::host::tcp::MAX_UNSENT_BYTES;
+    use process_hub_core::__private::host::tcp::MAX_UNSENT_BYTES;
     use socket2::{Domain, SockRef, Socket, Type};
 
     use super::*;

@@ -15,11 +15,11 @@ use std::vec::Vec;
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Registry, Token, Waker};
+use process_hub_core::__private::host::tcp::LINGER;
+use process_hub_core::__private::log_backoff::Trouble;
 use process_hub_core::Time;
-use process_hub_core::host::tcp::LINGER;
 use process_hub_core::id::Addr;
 use process_hub_core::links::LinkId;
-use process_hub_core::log_backoff::Trouble;
 
 use self::dial::Dial;
 use self::names::{Names, Purpose};
@@ -185,7 +185,8 @@ impl Tcp {
 fn prepare(mut stream: TcpStream, registry: &Registry) -> io::Result<TcpStream> {
     // An error is ignored, because links also work without this option.
     #[cfg(target_os = "linux")]
-    let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(process_hub_core::host::tcp::MAX_UNSENT_BYTES);
+    let _ =
+        socket2::SockRef::from(&stream).set_tcp_notsent_lowat(process_hub_core::__private::host::tcp::MAX_UNSENT_BYTES);
     registry.register(&mut stream, OTHER, Interest::READABLE | Interest::WRITABLE)?;
     Ok(stream)
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use std::vec::Vec;
 use std::{format, vec};
 
-use process_hub_core::content::{DAMAGED_PEM, pem_certificates, pem_key};
+use process_hub_core::__private::content::{DAMAGED_PEM, pem_certificates, pem_key};
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;

@@ -1,8 +1,7 @@
 //! Tests of the oracles for owners, restarts, pids and the work of one step.
 
-use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
-use process_hub_core::driver::Effect;
+use process_hub_core::driver::{Effect, ExitReason};
 use process_hub_core::spec::{Labels, Restart};
 use process_hub_core::steering::NodeSteering;
 

@@ -16,14 +16,14 @@ mod steering;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effect, ExitReason, Input, Reply, Request, StopReason};
 use process_hub_core::hook::{HookEvent, StartedChild};
 use process_hub_core::id::{Boot, ChildId, Member, NodeId, Pid, RequestId, Token};
 use process_hub_core::registry::{Lookup, Placement};
 use process_hub_core::request::{StartOptions, StartOutcome, StartResult, Status, StopOptions};
 use process_hub_core::spec::{ChildSpec, Restart, Role};
+use process_hub_core::status::Phase;
 use process_hub_core::steering::Steering;
-use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::Observer;
 use super::bounds::Bounds;

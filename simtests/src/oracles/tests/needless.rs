@@ -1,8 +1,7 @@
 //! Tests of the oracles that detect children ended needlessly, nodes that become ready wrongly,
 //! and false replies to stop requests.
 
-use process_hub_core::DialFailure;
-use process_hub_core::driver::{LinkEvent, Packet, SearchEvent};
+use process_hub_core::driver::{DialFailure, LinkEvent, Packet, SearchEvent};
 use process_hub_core::internals::{HubMessage, Known, Message};
 use process_hub_core::request::{StopOutcome, StopResult};
 
@@ -133,7 +132,7 @@ fn kept_allows_a_loss_after_others_served() {
         bench.view(1, &[1, 2]);
         let body = HubMessage::LeaseAsk { round: 1, ballot: 2, known: Known::default() };
         let message = Packet(Message::Hub { hub: hub_id(), body });
-        bench.effect(1, &Effect::Send { to: member(2), lane: process_hub_core::Lane::Probe, message });
+        bench.effect(1, &Effect::Send { to: member(2), lane: process_hub_core::driver::Lane::Probe, message });
     });
 
     bench.run(0, 2, 10);
@@ -165,7 +164,7 @@ fn ready_a_node_begins_before_its_look_up() {
 fn ready_a_node_begins_after_it_has_lost_a_member() {
     for (end, fires) in [(Seen::Cut { from: 0, to: 1, on: true }, true), (Seen::Died { host: 0 }, false)] {
         let mut bench = Bench::settled(2);
-        let phase = process_hub_core::Phase::Joining;
+        let phase = process_hub_core::status::Phase::Joining;
         bench.see(&Seen::Died { host: 1 });
         bench.see(&Seen::Booted { host: 1, member: &member(1) });
         bench.see(&Seen::View { host: 1, member: &member(1), view: &[member(0)], hash: 1, phase });

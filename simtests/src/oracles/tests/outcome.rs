@@ -1,7 +1,6 @@
 //! Tests of the oracles for the state after convergence.
 
-use process_hub_core::Lane;
-use process_hub_core::driver::Packet;
+use process_hub_core::driver::{Lane, Packet};
 use process_hub_core::internals::{HubMessage, Message};
 
 use super::*;

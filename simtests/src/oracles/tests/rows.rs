@@ -1,7 +1,6 @@
 //! Tests of the oracles for the contents of registries.
 
-use process_hub_core::Lane;
-use process_hub_core::driver::Packet;
+use process_hub_core::driver::{Lane, Packet};
 use process_hub_core::internals::{Batch, HubMessage, Message, RowState, Snapshot, WireDot, WireRow};
 
 use super::*;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub_core::config::{HubConfig, MembershipConfig, spell_out_stored};
+use process_hub_core::__private::spell_out_stored;
+use process_hub_core::config::{HubConfig, MembershipConfig};
 use serde::{Deserialize, Serialize};
 
 use crate::base::names::{address, alias, hub_without_handover};

@@ -1,8 +1,8 @@
 //! Chooses the hosts that must converge after the faults.
 
-use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::quorum::grants;
+use process_hub_core::status::Phase;
 
 use super::Generator;
 use crate::base::random::{Random, Stream};

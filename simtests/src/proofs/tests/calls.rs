@@ -1,7 +1,6 @@
 //! Traces of one call from host 0 to host 1.
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::CallKey;
+use process_hub_core::driver::{CallKey, ExitReason};
 use process_hub_core::internals::CallReport;
 use process_hub_core::request::{CallError, Target};
 

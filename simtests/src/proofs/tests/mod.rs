@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request};
 use process_hub_core::hook::HookEvent;
@@ -21,6 +20,7 @@ use process_hub_core::internals::{
 };
 use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::status::Phase;
 
 use super::{Proofs, STEPS};
 use crate::base::names::{child_id, counter_kind, hub_id, hub_without_handover, node_name};

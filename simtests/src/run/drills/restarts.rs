@@ -1,6 +1,6 @@
 //! Drills in which nodes stop and restart under the same names.
 
-use process_hub_core::StopReason;
+use process_hub_core::driver::StopReason;
 use process_hub_core::steering::Steer;
 
 use crate::base::names::node_name;

@@ -1,7 +1,6 @@
 //! The `begin_serving` of standbys and of frozen instances.
 
-use process_hub_core::ExitReason;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, ExitReason};
 
 use super::{ChildStep, Children, Context, Occasion, Outcome, QuirkKind, Stage};
 

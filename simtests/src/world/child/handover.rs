@@ -1,8 +1,7 @@
 //! The states of instances, and their handovers, which may fail.
 
 use bytes::Bytes;
-use process_hub_core::StateUse;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, StateUse};
 
 use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, SimState, Stage};
 

@@ -1,8 +1,7 @@
 //! The bounded mailboxes of instances, and their handlers.
 
-use process_hub_core::Queued;
-use process_hub_core::driver::{ChildEvent, DropCause};
-use process_hub_core::host::room::{RoomWait, Usage};
+use process_hub_core::__private::host::room::{RoomWait, Usage};
+use process_hub_core::driver::{ChildEvent, DropCause, Queued};
 use process_hub_core::id::ChildId;
 
 use super::{ChildStep, Children, Context, Instance, Occasion, Outcome, QuirkKind, Stage, Unhandled};

@@ -8,12 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub_core::driver::ChildEvent;
-use process_hub_core::host::idle;
-use process_hub_core::host::room::RoomWait;
+use process_hub_core::__private::host::idle;
+use process_hub_core::__private::host::room::RoomWait;
+use process_hub_core::driver::{ChildEvent, ExitReason, Queued};
 use process_hub_core::id::ChildId;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, Queued};
 
 use super::breakage::Breakages;
 use super::callback_outage::Callback;

@@ -4,8 +4,9 @@ mod state_file;
 
 use std::collections::VecDeque;
 
+use process_hub_core::__private::files;
 use process_hub_core::Hub;
-use process_hub_core::saved::{SavedPart, Saving, files};
+use process_hub_core::saved::{SavedPart, Saving};
 
 use super::context::Context;
 use super::event::{Event, Task};

@@ -1,8 +1,8 @@
 //! Simulates the file that holds a hub's `SavedState`, such as operators' decisions. A write takes time and may fail.
 //! If the host crashes during a write, the write may or may not reach the disk.
 
+use process_hub_core::__private::host::saves::{Due, File, Write};
 use process_hub_core::Time;
-use process_hub_core::host::saves::{Due, File, Write};
 use process_hub_core::saved::SavedState;
 
 use super::{Context, Disk, Moment, Occasion, Task};

@@ -9,7 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::{ConfigError, HubConfig, HubOptions};
-use process_hub_core::driver::{ChildEvent, Effect, Input, LinkEvent, Packet, Reply, Request};
+use process_hub_core::driver::{
+    CallKey, ChildEvent, DialFailure, Effect, ExitReason, Input, Lane, LinkEvent, LoadSample, Packet, Queued, Reply,
+    Request, StateUse, StopReason,
+};
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Pid, RequestId, Token};
 use process_hub_core::internals::{Message, encode};
@@ -23,7 +26,7 @@ use process_hub_core::spec::{ChildSpec, Labels, MetaValue, Metadata, Restart, Ro
 use process_hub_core::steering::{
     Change, Copy as ExplainedCopy, Explanation, Hindrance, Move, Obstacle, Plan, Rule, Steer, SteerError, Steered,
 };
-use process_hub_core::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason, wire};
+use process_hub_core::wire;
 use smol_str::SmolStr;
 
 /// A rolling 64-bit hash that is the same on every machine. It works word by word, because most values are only a few

@@ -12,9 +12,10 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use litemap::LiteMap;
+use process_hub_core::__private::files;
+use process_hub_core::__private::files::name as file_name;
 use process_hub_core::Time;
 use process_hub_core::id::HubId;
-use process_hub_core::saved::files::{self, name as file_name};
 use process_hub_typed::Trouble;
 use process_hub_typed::saved::{
     Outcome, SavedFile, SavedFileError, SavedPart, SavedState, SavedStateStore, SavedStore, SavedWriter, StateFileError,

@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use process_hub_core::config::parse_span;
-use process_hub_core::leave::time_to_wait;
+use process_hub_core::__private::leave::time_to_wait;
+use process_hub_core::__private::parse_span;
 
 use crate::StartError;
 

@@ -34,7 +34,7 @@ impl RemoteCopy {
 }
 
 impl Calls {
-    /// See [`Node::lend`](crate::Node::lend).
+    /// See [`Node::lend`](crate::__private::NodeExt::lend).
     pub(crate) fn lend<T>(&mut self, routes: &Routes<'_>, shortcut: &mut Shortcut<T>) -> bool {
         let topology = routes.site;
         let peer = &shortcut.peer;
@@ -63,7 +63,7 @@ impl Calls {
         true
     }
 
-    /// See [`Node::recall`](crate::Node::recall). Leaves the calls to a member that is down in the shortcut.
+    /// See [`Node::recall`](crate::__private::NodeExt::recall). Leaves the calls to a member that is down in the shortcut.
     pub(crate) fn recall<T>(
         &mut self,
         now: Time,

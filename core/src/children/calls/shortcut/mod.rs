@@ -9,10 +9,10 @@
 //!
 //! | when | the driver calls |
 //! |---|---|
-//! | before a step whose [`Concern`] the shortcut has | [`Node::recall`](crate::Node::recall) |
+//! | before a step whose [`Concern`] the shortcut has | [`Node::recall`](crate::__private::NodeExt::recall) |
 //! | within [`PERIOD`] after the shortcut has sent or delivered a message | the same |
 //! | before it queues a call of the core for the peer | [`Shortcut::overtake`] |
-//! | soon after each of these | [`Node::lend`](crate::Node::lend) |
+//! | soon after each of these | [`Node::lend`](crate::__private::NodeExt::lend) |
 //! | when a view changes, or the node lends no more | [`Shortcut::close`], and a last recall |
 //!
 //! The driver also keeps the order. It offers a message only if no earlier one is still on its way to the core.
@@ -113,7 +113,7 @@ pub struct Shortcut<T> {
 }
 
 impl<T> Shortcut<T> {
-    /// A shortcut that declines every message until [`Node::lend`](crate::Node::lend) has succeeded.
+    /// A shortcut that declines every message until [`Node::lend`](crate::__private::NodeExt::lend) has succeeded.
     #[must_use]
     pub fn new(hub: HubId, peer: Member) -> Self {
         Self {
@@ -166,8 +166,8 @@ impl<T> Shortcut<T> {
         self.core_calls_since_loan += 1;
     }
 
-    /// Sends a call to `copy`, which [`Node::remote_copy`](crate::Node::remote_copy) has named since the child last
-    /// changed. `send` queues a packet on the link, or returns false.
+    /// Sends a call to `copy`, which [`Node::remote_copy`](crate::__private::NodeExt::remote_copy) has named since the
+    /// child last changed. `send` queues a packet on the link, or returns false.
     ///
     /// # Errors
     /// Returns the caller if the shortcut declines the call.

@@ -8,13 +8,13 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::cluster::{Cluster, name};
+use crate::api::status::MemberState;
 use crate::config::{NodeConfig, limits};
 use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::membership::swim::datagram::{self, Codec, Datagram};
 use crate::membership::swim::identity::Id;
 use crate::membership::swim::{Fact, FailureDetector, Route};
-use crate::node::MemberState;
 use crate::time::Time;
 
 pub(super) fn id(node: &str, boot: u64, generation: u32) -> Id {

@@ -3,9 +3,9 @@ use core::time::Duration;
 
 use super::cluster::{Cluster, name};
 use super::{seeds, size, std};
+use crate::api::status::MemberState;
 use crate::id::{Boot, Member};
 use crate::membership::swim::{Fact, Route};
-use crate::node::MemberState;
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)

@@ -9,6 +9,7 @@ use foca::{Codec as _, Header, Message, State};
 
 use super::cluster::name;
 use super::hostile::{id, linked};
+use crate::api::status::MemberState;
 use crate::config::{MembershipConfig, NodeConfig, limits};
 use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member};
@@ -17,7 +18,6 @@ use crate::membership::swim::dials::Dials;
 use crate::membership::swim::identity::Id;
 use crate::membership::swim::queue::TimerQueue;
 use crate::membership::swim::{Due, Fact, FailureDetector, Route};
-use crate::node::MemberState;
 use crate::time::Time;
 
 pub(super) fn at(millis: u64) -> Time {

@@ -8,13 +8,13 @@ use foca::{Codec as _, Message, State};
 use super::cluster::name;
 use super::hostile::id;
 use super::steps::{at, gossip_from_peer, link_knowing_boot, linked_to_n002};
+use crate::api::status::MemberState;
 use crate::config::NodeConfig;
 use crate::driver::{DialFailure, LinkEvent};
 use crate::id::{Addr, Boot, Member};
 use crate::membership::swim::datagram::{self, Codec, Datagram};
 use crate::membership::swim::identity::Id;
 use crate::membership::swim::{Fact, FailureDetector};
-use crate::node::MemberState;
 use crate::time::Time;
 use crate::wire::protocol;
 

@@ -12,10 +12,10 @@ pub mod traffic;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub_core::MemberState;
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{OnFailure, Status};
 use process_hub_core::spec::{Restart, Role};
+use process_hub_core::status::MemberState;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 

@@ -183,7 +183,7 @@ impl Child {
 
     fn handle_audited(&mut self, event: Event, step: &mut Step<'_>) {
         // With the constant in this place, a build without invariants compiles no code of the audit.
-        if !process_hub_core::CHECKS_INVARIANTS {
+        if !process_hub_core::__private::CHECKS_INVARIANTS {
             return self.handle(event, step);
         }
 

@@ -7,8 +7,9 @@ use std::sync::Mutex;
 
 use litemap::LiteMap;
 use process_hub_typed::Runtime;
+use process_hub_typed::core::Time;
 use process_hub_typed::core::hashing::stable_hash;
-use process_hub_typed::core::{MemberInfo, MemberState, Time};
+use process_hub_typed::core::status::{MemberInfo, MemberState};
 use process_hub_typed::layer::Layer;
 use tokio::sync::Notify;
 

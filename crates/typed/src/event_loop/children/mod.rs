@@ -33,13 +33,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::driver::{ChildEvent, DropCause, Queued};
+use process_hub_core::__private::HubExt;
+use process_hub_core::__private::host::room::RoomWait;
+use process_hub_core::driver::{CallKey, ChildEvent, DropCause, ExitReason, Queued, StopReason};
 use process_hub_core::hook::HookEvent;
-use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
-use process_hub_core::{CallKey, ExitReason, Node, StopReason, Time, invariant};
+use process_hub_core::{Node, Time, invariant};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;

@@ -1,7 +1,7 @@
 //! Reports the room in mailboxes for which the core keeps messages, and knows which senders cannot wait long for room.
 
+use process_hub_core::__private::host::room::RoomWait;
 use process_hub_core::driver::{ChildEvent, Input};
-use process_hub_core::host::room::RoomWait;
 use process_hub_core::id::HubId;
 
 use super::Children;

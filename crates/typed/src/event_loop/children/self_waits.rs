@@ -1,6 +1,7 @@
 //! Finds the waits of a callback that need the callback's own end: messages to its own instance, and operations that
 //! [await](Awaited) that instance. `docs/reference/rare-children.md` lists all waits.
 
+use process_hub_core::__private::HubExt;
 use process_hub_core::Node;
 use process_hub_core::config::Redundancy;
 use process_hub_core::driver::Request;

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use litemap::LiteMap;
 use process_hub_core::id::{ChildId, HubId, Member};
 use process_hub_core::registry::Lookup;
-use process_hub_core::{MemberState, Phase};
+use process_hub_core::status::{MemberState, Phase};
 
 use crate::child::StartCause;
 use crate::event_loop::Driver;

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use litemap::LiteMap;
+use process_hub_core::__private::causes::{MAX_LEN, with_causes};
+use process_hub_core::__private::host::saves::{Due, File, Write};
 use process_hub_core::Time;
-use process_hub_core::causes::{MAX_LEN, with_causes};
 use process_hub_core::driver::Input;
-use process_hub_core::host::saves::{Due, File, Write};
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::saved::SavedState;
 use tokio::sync::mpsc;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::host::saves::{File, MIN_SAVE_PAUSE, pause_after};
+use process_hub_core::__private::host::saves::{File, MIN_SAVE_PAUSE, pause_after};
 use process_hub_core::id::HubId;
 use process_hub_core::saved::{SavedPart, Saving};
 use process_hub_core::{Hub, Node, Time};

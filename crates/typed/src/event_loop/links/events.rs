@@ -1,8 +1,8 @@
 //! Turns link events into inputs for the core.
 
-use process_hub_core::driver::{Input, LinkEvent, Packet};
+use process_hub_core::Time;
+use process_hub_core::driver::{DialFailure, Input, Lane, LinkEvent, Packet};
 use process_hub_core::id::Member;
-use process_hub_core::{DialFailure, Lane, Time};
 
 use crate::event_loop::{Driver, LIVENESS_PERIOD};
 use crate::links::{Dialled, Opened, SessionEvent};

@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use process_hub_core::Lane;
-use process_hub_core::driver::Packet;
+use process_hub_core::driver::{Lane, Packet};
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::links::{LinkId, OpenLink, Pushed, Table};
 

@@ -1,4 +1,4 @@
-//! The driver's duties towards the core's [shortcuts](process_hub_core::shortcut): opens them, recalls their calls,
+//! The driver's duties towards the core's [shortcuts](process_hub_core::__private::shortcut): opens them, recalls their calls,
 //! and closes them.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,11 +6,12 @@ use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use process_hub_core::__private::NodeExt;
+use process_hub_core::__private::shortcut::{Concern, PERIOD, Traffic};
 use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Input, Packet};
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, RequestId};
-use process_hub_core::shortcut::{Concern, PERIOD, Traffic};
 
 use crate::event_loop::{Caller, Driver};
 use crate::instance::direct::remote::SharedShortcut;

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use process_hub_core::__private::HubExt;
 use process_hub_core::{Hub, Time};
 
 use crate::event_loop::Driver;

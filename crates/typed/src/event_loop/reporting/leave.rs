@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::{Hub, LeaveAccount, Time};
+use process_hub_core::status::LeaveAccount;
+use process_hub_core::{Hub, Time};
 use tokio::sync::oneshot;
 
 use crate::event_loop::{Caller, Driver};

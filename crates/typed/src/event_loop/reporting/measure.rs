@@ -8,7 +8,8 @@ use std::time::{Duration, SystemTime};
 
 use metrics::{Key, Label, Level, Metadata, Unit, with_recorder};
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::{Hub, MemberState, Time};
+use process_hub_core::status::MemberState;
+use process_hub_core::{Hub, Time};
 
 use crate::event_loop::Driver;
 use crate::event_loop::disk::saving::SaveStats;

@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use process_hub_core::Time;
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::{Mismatch, NotTaking, Time};
+use process_hub_core::status::{Mismatch, NotTaking};
 
 use crate::event_loop::Driver;
 use crate::observe::log_backoff::Trouble;

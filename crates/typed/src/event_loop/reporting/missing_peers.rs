@@ -8,8 +8,9 @@
 use std::time::Duration;
 
 use litemap::LiteMap;
+use process_hub_core::Time;
 use process_hub_core::id::{Addr, HubId, NodeId};
-use process_hub_core::{MemberState, Phase, Time};
+use process_hub_core::status::{MemberState, Phase};
 
 use crate::event_loop::Driver;
 use crate::layer::{Layer, Symptom};

@@ -7,7 +7,8 @@ use std::time::Duration;
 use litemap::LiteMap;
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::HubId;
-use process_hub_core::{Hub, LastCopies, Lock, NotReady, Phase, Time};
+use process_hub_core::status::{LastCopies, Lock, NotReady, Phase};
+use process_hub_core::{Hub, Time};
 
 use crate::event_loop::Driver;
 use crate::observe::log_backoff::Trouble;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::{RefusedState, WaitingState};
+use process_hub_core::__private::{HubExt, RefusedState, WaitingState};
 
 use crate::layer::{Layer, Symptom};
 use crate::shared::Hub;
@@ -20,7 +20,7 @@ pub(crate) fn report(core: &process_hub_core::Hub, hub: &Hub) {
              again by itself; to lose the kind's states instead, add the label `accept-loss:{kind}` to this node"
         );
 
-        let symptom = if verdict == process_hub_core::NotReady::CannotStart {
+        let symptom = if verdict == process_hub_core::status::NotReady::CannotStart {
             // Finding `cannot_start` (warning): while this node [refuses a child](../children/failed-moves.md#the-new-node)
             //   whose arguments it cannot read, or whose start has failed in a move
             Symptom::new("cannot_start", kind.as_str(), &message, &remedy)

@@ -8,8 +8,9 @@ use litemap::LiteMap;
 use process_hub_core::driver::Request;
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::spec::Labels;
+use process_hub_core::status::Difference;
 use process_hub_core::steering::{SharedSettings, Steer};
-use process_hub_core::{Difference, Hub, Time};
+use process_hub_core::{Hub, Time};
 use smol_str::SmolStr;
 
 use crate::event_loop::Driver;

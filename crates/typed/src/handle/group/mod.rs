@@ -11,8 +11,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use process_hub_core::NotReady;
 use process_hub_core::id::{ChildId, NodeId};
+use process_hub_core::status::NotReady;
 use smol_str::SmolStr;
 
 pub use self::gathered::{Gathered, GroupError};

@@ -6,9 +6,9 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use process_hub_core::Stayed;
-use process_hub_core::leave::exit::{Action, Event, Exit, Terms};
-use process_hub_core::leave::time_to_wait;
+use process_hub_core::__private::leave::exit::{Action, Event, Exit, Terms};
+use process_hub_core::__private::leave::time_to_wait;
+use process_hub_core::status::Stayed;
 
 use super::{Options, SignalLeaveError, StopRequests, names};
 use crate::layer::{Extension, Layer};

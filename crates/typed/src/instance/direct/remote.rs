@@ -9,11 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use bytes::Bytes;
 use hashbrown::HashTable;
 use litemap::LiteMap;
-use process_hub_core::CallKey;
-use process_hub_core::driver::{ChildEvent, Input, Reply, SendOptions};
+use process_hub_core::__private::shortcut::{Outgoing, RemoteCopy, Shortcut};
+use process_hub_core::driver::{CallKey, ChildEvent, Input, Reply, SendOptions};
 use process_hub_core::id::{ChildId, HubId, Kind, Member};
 use process_hub_core::request::Target;
-use process_hub_core::shortcut::{Outgoing, RemoteCopy, Shortcut};
 use tokio::sync::oneshot;
 
 use crate::instance::direct::{SHARDS, Ticket, hash_and_shard};
@@ -224,7 +223,7 @@ impl HubShared {
         true
     }
 
-    /// Makes the driver recall all shortcuts' calls within [`PERIOD`](process_hub_core::shortcut::PERIOD). Call it after
+    /// Makes the driver recall all shortcuts' calls within [`PERIOD`](process_hub_core::__private::shortcut::PERIOD). Call it after
     /// a shortcut has taken a message: the shortcut's lock then orders this check behind any recall that missed it.
     pub(crate) fn ask_for_recall(&self) {
         let is_asked = &self.node.is_recall_asked;

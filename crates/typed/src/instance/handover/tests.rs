@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::Time;
 use process_hub_core::driver::ChildEvent::{self, Exited, Replied, Started, State as Prepared, StateTaken};
-use process_hub_core::driver::Queued;
-use process_hub_core::{ExitReason, StateUse, StopReason, Time};
+use process_hub_core::driver::{ExitReason, Queued, StateUse, StopReason};
 use serde::{Deserialize, Serialize};
 
 use crate::child::codec;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_core::__private::Held;
 use process_hub_core::Time;
-use process_hub_core::driver::Held;
 use smol_str::SmolStr;
 
 use super::{MIN_PERIOD, TimerKind, Timers, to_next_tick};

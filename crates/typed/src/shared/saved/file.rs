@@ -2,8 +2,9 @@
 
 use std::io::{self, Write};
 
+use process_hub_core::__private::files;
+use process_hub_core::__private::files::{BadBlock, BadFile};
 use process_hub_core::saved::SavedPart;
-use process_hub_core::saved::files::{self, BadBlock, BadFile};
 use process_hub_core::wire::DecodeError;
 
 const VERSION: u8 = files::CHILDREN_VERSION[0];

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::io::{self, Write};
 
+use process_hub_core::__private::files;
+use process_hub_core::__private::files::{BadBlock, BadFile, STATE_VERSION as VERSION};
 use process_hub_core::id::HubId;
 use process_hub_core::saved::SavedState;
-use process_hub_core::saved::files::{self, BadBlock, BadFile, STATE_VERSION as VERSION};
 use process_hub_core::wire::DecodeError;
 use tokio::sync::mpsc;
 

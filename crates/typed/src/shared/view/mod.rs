@@ -13,12 +13,11 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
-use process_hub_core::Mismatch;
 use process_hub_core::id::{Boot, ChildId, Kind, Member, NodeId, Pid, Token};
 use process_hub_core::registry::{Lookup, Placement};
 use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::status::{Lock, Margin, Mismatch};
 use process_hub_core::steering::{SharedSettings, Steering};
-use process_hub_core::{Lock, Margin};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

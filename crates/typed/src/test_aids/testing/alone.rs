@@ -6,9 +6,8 @@ pub(crate) mod support;
 use std::sync::Arc;
 use std::task::Waker;
 
-use process_hub_core::StopReason;
 use process_hub_core::config::HubConfig;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, StopReason};
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::spec::{ChildSpec, Role};
 use tokio::sync::{broadcast, mpsc};
@@ -65,7 +64,7 @@ impl DriverlessHub {
             distributor: None,
             timing: Timing::new(&NodeId::new("n1").unwrap(), &HubId::new("hub").unwrap(), &Default::default()),
             phase: watch::Sender::new(None),
-            readiness: watch::Sender::new(Err(process_hub_core::NotReady::Joining)),
+            readiness: watch::Sender::new(Err(process_hub_core::status::NotReady::Joining)),
             awaits_starts_until: Default::default(),
         }));
 
@@ -133,7 +132,7 @@ impl DriverlessHub {
 
     /// Puts a call of `message` with this call number into a mailbox.
     pub(crate) fn call<C: Child>(&self, mailbox: &Mailbox, number: u64, message: &C::Message) {
-        let call = Some(process_hub_core::CallKey { caller: member("n1", 1), number });
+        let call = Some(process_hub_core::driver::CallKey { caller: member("n1", 1), number });
         let payload = crate::child::codec::encode_state(message, crate::Encoding::default()).unwrap();
         mailbox
             .push(Envelope { payload, call, trace: None, shortcut: None }, 100)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use process_hub_core::driver::{Belongings, ChildEvent};
-use process_hub_core::{CallKey, ExitReason, StateUse, StopReason, Time};
+use process_hub_core::Time;
+use process_hub_core::driver::{Belongings, CallKey, ChildEvent, ExitReason, StateUse, StopReason};
 use tokio::sync::{mpsc, oneshot};
 
 use super::executor::Executor;

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use process_hub_core::Hub;
 use process_hub_core::config::Distribution;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::hashing::{Ring, stable_hash};
 use process_hub_core::id::{ChildId, Kind};
 use process_hub_core::request::Target;
 use process_hub_core::spec::Restart;
-use process_hub_core::{Hub, NotReady};
+use process_hub_core::status::NotReady;
 
 use super::NEW_FOR;
 use crate::base::names::node_name;

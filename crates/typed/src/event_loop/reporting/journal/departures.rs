@@ -5,8 +5,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use process_hub_core::__private::HubExt;
 use process_hub_core::id::Member;
-use process_hub_core::{Hub, Phase, Time};
+use process_hub_core::status::Phase;
+use process_hub_core::{Hub, Time};
 
 use crate::layer::Symptom;
 use crate::shared::HubShared;

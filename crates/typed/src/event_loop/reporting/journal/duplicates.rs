@@ -1,9 +1,10 @@
 //! Detects and logs children that have served on two nodes at once. A node can detect this only once it learns of the
 //! other instance.
 
+use process_hub_core::Hub;
 use process_hub_core::config::Redundancy;
+use process_hub_core::driver::StopReason;
 use process_hub_core::id::{ChildId, HubId, NodeId};
-use process_hub_core::{Hub, StopReason};
 
 /// The duplicates that have ended since the last log line.
 #[derive(Debug, Default)]

@@ -11,12 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use litemap::LiteMap;
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::__private::HubExt;
+use process_hub_core::driver::{ChildEvent, ExitReason, StateUse, StopReason};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Kind, Member, NodeId};
 use process_hub_core::request::ChildFailure;
 use process_hub_core::spec::{ChildSpec, Restart};
-use process_hub_core::{ExitReason, Hub, Node, Phase, StateUse, StopReason, Time};
+use process_hub_core::status::Phase;
+use process_hub_core::{Hub, Node, Time};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::event_loop::children::Children;

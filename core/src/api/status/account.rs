@@ -5,7 +5,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::Kind;
+use crate::id::{ChildId, Kind};
 
 /// The losses of a node's leave.
 ///
@@ -98,4 +98,26 @@ pub struct Accounting {
     pub saves_children: bool,
     /// Whether the driver answers [`Effect::Abandon`](crate::driver::Effect::Abandon).
     pub answers_abandon: bool,
+}
+
+/// A loss of one child.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Loss {
+    /// The child's only copy is stopped, because no node takes it.
+    Unplaced,
+    /// An instance still runs when the leave ends.
+    Running,
+    /// The state that handover should have carried.
+    State,
+    Casts(u64),
+    Callbacks(u64),
+    Tasks(u64),
+}
+
+/// A loss, as a hub reports it. A child that is no longer declared has no kind.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Lost {
+    pub(crate) id: ChildId,
+    pub(crate) kind: Option<Kind>,
+    pub(crate) loss: Loss,
 }
