@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use process_hub_tcp::Identity;
-use process_hub_typed::layer::{pem_certificates, pem_key};
+use process_hub_typed::__private::layer::{pem_certificates, pem_key};
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,

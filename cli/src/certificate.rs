@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use process_hub_core::id::NodeId;
 use process_hub_tcp::{Identity, Tls, TlsFiles};
-use process_hub_typed::layer::{DAMAGED_PEM, pem_certificates};
+use process_hub_typed::__private::layer::{DAMAGED_PEM, pem_certificates};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 

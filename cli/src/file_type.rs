@@ -1,6 +1,6 @@
 //! Recognises a file that was given in place of another.
 
-use process_hub_typed::layer::foreign;
+use process_hub_typed::__private::layer::foreign;
 
 /// A type of text file that the program reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

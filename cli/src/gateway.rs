@@ -7,8 +7,8 @@ use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tls, Tokens, V
 use process_hub_admin::shared::is_loopback;
 use process_hub_admin::{AdminServer, Probes};
 use process_hub_durable::Durable;
+use process_hub_typed::__private::layer::{pem_certificates, pem_key};
 use process_hub_typed::Hub;
-use process_hub_typed::layer::{pem_certificates, pem_key};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::net::TcpListener;

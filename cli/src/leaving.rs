@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_admin::{Probes, Signals};
+use process_hub_typed::__private::leaving::TimeoutFlag;
 use process_hub_typed::NodeHandle;
 use tokio::io::AsyncReadExt;
 

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use process_hub_admin::MIN_SECRET_BYTES;
-use process_hub_typed::layer::foreign;
+use process_hub_typed::__private::layer::foreign;
 
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};

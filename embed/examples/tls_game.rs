@@ -7,13 +7,13 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{fs, io, thread};
 
-use process_hub_codec::{decode, decode_state, encode, encode_args, encode_state};
 use process_hub_core::Time;
 use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::driver::{Effect, Reply};
 use process_hub_core::id::{ChildId, HubId, Kind, NodeId};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::wire::Cookie;
+use process_hub_embed::codec::{decode, decode_state, encode, encode_args, encode_state};
 use process_hub_embed::{BoxError, Children, Dir, Embedded, Instance, Setup, Tcp, Tls, TlsFiles, Undecodable};
 use serde::{Deserialize, Serialize};
 

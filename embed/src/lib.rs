@@ -127,15 +127,28 @@ pub use error::{BoxError, EmbedError, Undecodable};
 pub use files::Files;
 pub use instances::Instances;
 #[cfg(feature = "tls")]
-#[doc(hidden)]
-pub use os::tls::credentials;
-#[cfg(feature = "tls")]
 pub use os::tls::{Identity, IdentityError, Tls, TlsError, TlsFiles};
 #[cfg(feature = "std")]
 pub use os::{Dir, Tcp, user_cookie};
 pub use setup::Setup;
 pub use sockets::{SocketEvent, Sockets};
 pub use watches::WatchChanges;
+
+/// Encodes and decodes arguments, messages, replies and states as typed nodes do, so that your node can share children
+/// with them. Needs the feature `std`. `docs/core/mixed-clusters.md` in the project's source has an example.
+#[cfg(feature = "std")]
+pub mod codec {
+    pub use process_hub_codec::{
+        Error, decode, decode_state, decode_state_without, encode, encode_args, encode_bincode, encode_state,
+    };
+}
+
+/// What the other crates of ProcessHub need of this one. It may change in any release.
+#[cfg(feature = "tls")]
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::os::tls::credentials;
+}
 
 /// The manual's page, so that its examples are compiled as tests.
 #[cfg(doctest)]

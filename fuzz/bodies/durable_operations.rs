@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use process_hub_durable::__private::simulation::fuzz_requests;
 use process_hub_durable::prelude::*;
-use process_hub_durable::simulation::fuzz_requests;
 use process_hub_durable::store::Sqlite;
 use process_hub_typed::{ChildId, Hub, HubConfig, HubId, NodeHandle};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 #![allow(unreachable_pub, reason = "tests include this file as a private module")]
 
-use process_hub_typed::layer::{foreign, pem_certificates, pem_key};
+use process_hub_typed::__private::layer::{foreign, pem_certificates, pem_key};
 
 use super::value::{LITERAL_PREFIX, Role, resolve};
 

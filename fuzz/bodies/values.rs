@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use process_hub_codec::parameters::{self, Parameter, Signature, Style};
+use process_hub_codec::__private::parameters::{self, Parameter, Signature, Style};
 use process_hub_codec::{decode_state, encode_bincode, encode_state};
 use serde::{Deserialize, Serialize};
 

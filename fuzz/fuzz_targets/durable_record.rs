@@ -4,4 +4,4 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| process_hub_durable::simulation::fuzz_record(bytes));
+fuzz_target!(|bytes: &[u8]| process_hub_durable::__private::simulation::fuzz_record(bytes));

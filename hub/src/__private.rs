@@ -6,7 +6,8 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-pub use process_hub_typed::layer::{MovedType, Parameter, Signature, Style};
+pub use process_hub_typed::__private::layer::{MovedType, Parameter, Signature, Style};
+pub use process_hub_typed::__private::*;
 use process_hub_typed::{ChildError, State};
 pub use serde;
 use serde::Serialize;

@@ -23,7 +23,7 @@ const OF_RELEASE: [&str; 5] = ["CUT", "FRESH", "KEPT", "READY", "STOPPED"];
 /// fire.
 const PRECEDED: [&str; 5] = ["USABLE", "MIR", "LOCKED", "STATE", "SURVIVES"];
 
-/// The checks of features that are younger than the last defect. Hand-made histories in `checks/` show that they fire.
+/// The checks of features that are younger than the last defect. Hand-made histories in `crates/history` show that they fire.
 const WITHOUT_DEFECT: [&str; 1] = ["MONITORS"];
 
 /// The oracles that must report a defect.

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use process_hub::prelude::*;
 use process_hub::{NodeHandle, OpenHubError};
 use process_hub_madsim::{Cluster, Faults, Simulation};
+use process_hub_testkit::__private::Throttle;
 
 const HUBS: [&str; 2] = ["flooded", "quiet"];
 

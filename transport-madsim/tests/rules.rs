@@ -5,8 +5,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub::__private::layer::Layer;
 use process_hub::Runtime;
-use process_hub::layer::Layer;
 use process_hub_madsim::{Cluster, Faults, Simulation};
 
 use crate::both::durable::{Account, Ask, accounts};

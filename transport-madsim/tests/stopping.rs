@@ -9,8 +9,9 @@ use futures_util::future::join;
 use madsim::time::Instant;
 use process_hub::core::strategy::{Candidate, Distribute};
 use process_hub::{ChildSpec, Distribution, LeaveError, NodeId, NotReady, Partition};
+use process_hub_durable::__private::simulation;
 use process_hub_durable::prelude::*;
-use process_hub_durable::{Activity, ActivityError, Attempt, Results, simulation};
+use process_hub_durable::{Activity, ActivityError, Attempt, Results};
 use process_hub_madsim::{Cluster, Simulation};
 use serde::{Deserialize, Serialize};
 

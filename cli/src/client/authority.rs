@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use process_hub_typed::layer::{DAMAGED_PEM, pem_certificates};
+use process_hub_typed::__private::layer::{DAMAGED_PEM, pem_certificates};
 use tokio_rustls::rustls::crypto;
 use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
 

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use process_hub_durable::Selector;
+use process_hub_durable::__private::Selector;
 use serde_json::{Value, json};
 
 use super::follow::print_events;

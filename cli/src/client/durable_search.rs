@@ -1,6 +1,7 @@
 //! `process-hub durable search` and `reindex`.
 
-use process_hub_durable::{IndexValue, Reindexed, SearchPage, Selector};
+use process_hub_durable::__private::Selector;
+use process_hub_durable::{IndexValue, Reindexed, SearchPage};
 use serde_json::json;
 
 use super::durable::WAIT;

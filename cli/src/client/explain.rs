@@ -2,7 +2,7 @@
 
 use std::cell::LazyCell;
 
-use process_hub_typed::layer::InstanceCheckup;
+use process_hub_typed::__private::layer::InstanceCheckup;
 use serde_json::Value;
 
 use super::http::encode_segment;

@@ -2,7 +2,7 @@
 //!
 //! A script may repeat a deletion, so an empty selection is only a warning. With a likely slip, it is a failure.
 
-use process_hub_durable::Selector;
+use process_hub_durable::__private::Selector;
 
 use super::http::encode_segment;
 use super::{HubClient, resolve_hub};

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use process_hub_codec::user_secrets;
+use process_hub_codec::__private::user_secrets;
 use tempfile::TempDir;
 
 use super::WAIT_LIMIT;

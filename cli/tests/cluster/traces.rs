@@ -5,7 +5,7 @@ use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;
 use process_hub_tcp::admin::Admin;
-use process_hub_typed::layer::current_trace;
+use process_hub_typed::__private::layer::current_trace;
 use process_hub_typed::opentelemetry::trace::TracerProvider;
 use process_hub_typed::prelude::*;
 use process_hub_typed::tracing_opentelemetry;

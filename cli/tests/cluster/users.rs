@@ -10,7 +10,7 @@ use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
 
-use process_hub_codec::user_secrets::VARIABLE;
+use process_hub_codec::__private::user_secrets::VARIABLE;
 use process_hub_core::config::HubConfig;
 use process_hub_tcp::DEVELOPMENT_COOKIE;
 use serde_json::json;

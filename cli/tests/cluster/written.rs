@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use process_hub_client::Client;
-use process_hub_codec::user_secrets;
+use process_hub_codec::__private::user_secrets;
 use serde_json::json;
 
 use crate::support::process::{Node, PROGRAM, eventually_prints, run_with};

@@ -49,7 +49,7 @@ use std::{fmt, io};
 
 use axum::Router;
 use data_encoding::HEXLOWER;
-use process_hub_codec::user_secrets::UserSecret;
+use process_hub_codec::__private::user_secrets::UserSecret;
 use process_hub_core::__private::log;
 use process_hub_typed::NodeHandle;
 use tokio::net::TcpListener;

@@ -12,9 +12,10 @@ use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::__private::IgnoredFields;
+use crate::PACK_PREFIX;
 use crate::pack::Splitter;
 use crate::pack::parts::{Entry, Parts};
-use crate::{IgnoredFields, PACK_PREFIX};
 
 /// No type takes both: a map with the keys nil and false, which only a struct with `flatten` may accept, and `true`.
 const MISFITS: [&[u8]; 2] = [&[0x82, 0xc0, 0x90, 0xc2, 0xc3], &[0xc3]];
@@ -42,7 +43,8 @@ impl Difference {
         }
 
         let Ok(written) = crate::encode_named(value, limits::STATE) else { return Self::default() };
-        compare(stored, &written, &skipped.names, &|bytes| crate::decode_large::<T>(bytes).is_ok()).unwrap_or_default()
+        compare(stored, &written, &skipped.names, &|bytes| crate::__private::decode_large::<T>(bytes).is_ok())
+            .unwrap_or_default()
     }
 
     /// Compares a stored value with the one that its reader writes. `accepts` tells whether that reader takes a value.

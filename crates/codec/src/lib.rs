@@ -25,27 +25,24 @@
 extern crate self as process_hub_codec;
 
 #[doc(hidden)]
-pub mod fields;
-#[doc(hidden)]
-pub mod files;
+pub mod __private;
+mod fields;
+mod files;
 mod guarded;
 mod local_time;
 mod pack;
-#[doc(hidden)]
-pub mod parameters;
+mod parameters;
 mod stack;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
-pub mod user_secrets;
-
-use std::any::Any;
+mod user_secrets;
 
 use bytes::Bytes;
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use __private::{IgnoredFields, decode_large_with_ignored};
 use guarded::Guard;
 
 /// The prefix of a MessagePack value, chosen so that bincode is unlikely to produce it. In bincode only a leading `u8`,
@@ -56,12 +53,6 @@ const PACK_PREFIX: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
 /// The bytes that follow [`PACK_PREFIX`] in sealed bincode (bincode with a fingerprint of its type). They are the
 /// header of an eight-byte MessagePack extension, which holds the fingerprint.
 const SEAL_HEADER: [u8; 2] = [0xd7, 0x10];
-
-/// The MessagePack marker of a blob whose length takes four bytes.
-const LARGE_BLOB: u8 = 0xc6;
-
-/// The smallest blob that [`decode_shared`] does not copy. A blob that is not copied keeps its whole buffer alive.
-const MIN_SHARED_LEN: usize = 128 << 10;
 
 /// Arguments of up to this many bytes always leave room in a spec for its metadata, id and kind.
 const SAFE_ARGS_LEN: usize = limits::SPEC - limits::METADATA - 1_024;
@@ -92,17 +83,6 @@ pub enum Error {
 }
 
 process_hub_core::debug_as_sentence!(Error);
-
-/// The fields of a value that its reader has skipped.
-#[doc(hidden)]
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct IgnoredFields {
-    /// The first 32 distinct names.
-    pub names: Vec<String>,
-    /// The size of all skipped values.
-    pub bytes: usize,
-}
 
 /// Encodes a message or a reply.
 ///
@@ -171,28 +151,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     read::<T, MAX_PAYLOAD_IN_MEMORY>(bytes, None)
 }
 
-/// Like [`decode`], but if the whole value is a large [`Bytes`], the result shares the memory of `bytes`.
-///
-/// # Errors
-/// As [`decode`].
-#[doc(hidden)]
-pub fn decode_shared<T: DeserializeOwned + 'static>(bytes: &Bytes) -> Result<T, Error> {
-    // Serde can give a `Bytes` only a slice to copy. So a `Bytes` inside another value cannot share memory.
-    let mut shared: Option<T> = None;
-    if let Some(blob) = (&mut shared as &mut dyn Any).downcast_mut::<Option<Bytes>>() {
-        *blob = large_blob(bytes);
-    }
-    shared.map_or_else(|| decode(bytes), Ok)
-}
-
-/// The content of `bytes`, if they are exactly one large blob in MessagePack.
-fn large_blob(bytes: &Bytes) -> Option<Bytes> {
-    let body = bytes.strip_prefix(&PACK_PREFIX)?.strip_prefix(&[LARGE_BLOB])?;
-    let (len, blob) = body.split_first_chunk()?;
-    let is_whole = u32::try_from(blob.len()) == Ok(u32::from_be_bytes(*len));
-    (is_whole && blob.len() >= MIN_SHARED_LEN).then(|| bytes.slice_ref(blob))
-}
-
 /// Decodes a child's state, in any form. A state may be larger than the values that [`decode`] accepts.
 ///
 /// # Errors
@@ -216,27 +174,6 @@ pub fn decode_state_without<T: Serialize + DeserializeOwned>(bytes: &[u8], retir
 
     let problem = fields::renamed_problem(&renamed);
     Err(Error::Decode(format!("{problem}; to drop the value, pass the name to `decode_state_without`")))
-}
-
-/// Like [`decode`], for a value that may be as large as a state.
-///
-/// # Errors
-/// As [`decode`].
-#[doc(hidden)]
-pub fn decode_large<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
-    read::<T, MAX_STATE_IN_MEMORY>(bytes, None)
-}
-
-/// Like [`decode_large`], and also returns the fields that `T` has ignored, at any depth. Serde hides
-/// those of a flattened struct, and of an enum with `tag` or `untagged`.
-///
-/// # Errors
-/// As [`decode`].
-#[doc(hidden)]
-pub fn decode_large_with_ignored<T: DeserializeOwned>(bytes: &[u8]) -> Result<(T, IgnoredFields), Error> {
-    let mut ignored = IgnoredFields::default();
-    let value = read::<T, MAX_STATE_IN_MEMORY>(bytes, Some(&mut ignored))?;
-    Ok((value, ignored))
 }
 
 fn check_size(bytes: Vec<u8>, limit: usize) -> Result<Bytes, Error> {

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use process_hub_typed::{CodecError, layer};
+use process_hub_typed::__private::layer;
+use process_hub_typed::CodecError;
 use serde::de::{Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};

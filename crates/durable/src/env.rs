@@ -4,7 +4,7 @@ use std::any::Any;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub_typed::layer::Resources;
+use process_hub_typed::__private::layer::Resources;
 use process_hub_typed::{MissingResource, Runtime};
 
 use crate::error::DurableError;

@@ -4,7 +4,8 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use process_hub_typed::{ChildError, Needs, layer};
+use process_hub_typed::__private::layer;
+use process_hub_typed::{ChildError, Needs};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

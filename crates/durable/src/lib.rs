@@ -48,6 +48,8 @@
 #[macro_use]
 extern crate process_hub_core;
 
+#[doc(hidden)]
+pub mod __private;
 #[cfg(feature = "json")]
 mod any_json;
 pub mod backup;
@@ -71,8 +73,7 @@ mod requests;
 mod rewrite;
 mod rows;
 mod selector;
-#[doc(hidden)]
-pub mod simulation;
+mod simulation;
 mod status;
 pub mod store;
 mod tasks;
@@ -82,9 +83,6 @@ mod wire;
 
 use process_hub_core::__private::log;
 
-#[cfg(feature = "json")]
-#[doc(hidden)]
-pub use any_json::AnyJson;
 pub use error::{DurableError, ErrorKind};
 pub use handle::{
     ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, Erasure, ErasurePage, ExportPage, Imported,
@@ -98,19 +96,11 @@ pub use messages::{MessageTo, QueryTo};
 pub use outgoing::Outgoing;
 pub use record::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
 pub use requests::{Activity, ActivityError, Attempt, FailedAttempt, Failure, FailureKind, Limits, Rate, Results};
-#[doc(hidden)]
-pub use rewrite::Distortion;
 pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
-#[doc(hidden)]
-pub use selector::Selector;
 pub use status::HttpStatus;
 pub use store::StateStore;
 pub use store::inbox::{InboxBacklog, InboxMessage};
-#[doc(hidden)]
-pub use tasks::Workload;
 pub use tasks::is_shard;
-#[doc(hidden)]
-pub use tasks::leaving::Stopping;
 pub use turn::Turn;
 
 /// The items that most programs need, beside those of `process_hub::prelude`.

@@ -5,8 +5,8 @@ use std::mem::discriminant;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use process_hub_typed::layer::fields::{self, Difference};
-use process_hub_typed::layer::{self, Branch, Signature, Tree};
+use process_hub_typed::__private::layer::fields::{self, Difference};
+use process_hub_typed::__private::layer::{self, Branch, Signature, Tree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

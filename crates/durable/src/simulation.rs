@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{ChildId, Hub, HubBuilder};
 use smol_str::SmolStr;
 
@@ -296,7 +296,8 @@ pub fn fuzz_record(bytes: &[u8]) {
     }
 
     let cursor = String::from_utf8_lossy(bytes).into_owned();
-    for search in [crate::Search::equal("n", 1), process_hub_typed::layer::decode(bytes).unwrap_or_default()] {
+    for search in [crate::Search::equal("n", 1), process_hub_typed::__private::layer::decode(bytes).unwrap_or_default()]
+    {
         let _ = (search.read("s".into(), 1), search.after(cursor.clone()).read("s".into(), 1));
     }
 
@@ -322,7 +323,7 @@ pub fn fuzz_record(bytes: &[u8]) {
 /// When the shard does not answer, or a repeated call has another outcome.
 pub async fn fuzz_requests(hub: &Hub, id: &ChildId, bytes: &[u8]) -> usize {
     let (Some(node), mut done) = (DurableLayer::of(Layer::of(hub)), 0) else { return 0 };
-    for request in process_hub_typed::layer::decode::<Vec<Request>>(bytes).unwrap_or_default() {
+    for request in process_hub_typed::__private::layer::decode::<Vec<Request>>(bytes).unwrap_or_default() {
         let request = Request { id: id.clone(), ..request };
         let route = node.route(0, id);
         let send = || route.call(request.clone(), std::time::Duration::from_secs(60));

@@ -10,7 +10,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use process_hub_typed::{ChildId, Publisher, layer};
+use process_hub_typed::__private::layer;
+use process_hub_typed::{ChildId, Publisher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use process_hub_typed::layer::{self, MAX_EVENT};
+use process_hub_typed::__private::layer::{self, MAX_EVENT};
 use process_hub_typed::{ChildError, ChildId, MissingResource, Publisher};
 use smol_str::SmolStr;
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use process_hub_durable::__private::rows;
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Erasure, ErrorKind, Log, Map};
 use process_hub_typed::{Hub, NodeHandle, Publisher};
@@ -153,7 +154,7 @@ async fn maps_and_logs_are_listed_with_their_keys() {
         let mut lines = Vec::new();
         let mut next = Some(Vec::new());
         while let Some(from) = next {
-            let page = hub.durables().rows("diary", "d", name, &from).await.unwrap().unwrap();
+            let page = rows(&hub.durables(), "diary", "d", name, &from).await.unwrap().unwrap();
             lines.extend(page.0);
             next = page.1;
         }

@@ -144,7 +144,7 @@ pub(crate) async fn follows_releases<S: StateStore>(connect: impl Fn() -> S, sql
     let step = hub.durables().reindex("order", None).await.unwrap();
     assert_eq!((step.written, step.failed.len(), step.failed[0].0.as_str()), (2, 1, "z"));
     assert_eq!(find(&hub, open().partial()).await.unwrap(), "a b c d e");
-    assert!(process_hub_durable::simulation::awake(&hub) <= 4, "only `b` to `e` were asked");
+    assert!(process_hub_durable::__private::simulation::awake(&hub) <= 4, "only `b` to `e` were asked");
     hub.durables().delete("order", "z").await.unwrap();
     // The reindex has written this child while it was awake.
     place::<1>(&hub, ("b", "paid", 2)).await.unwrap();

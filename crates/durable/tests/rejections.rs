@@ -2,7 +2,7 @@
 
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Outgoing, Parked, SentMessage, StateStore};
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{ChildError, Hub, NodeHandle, Runtime};
 use serde::{Deserialize, Serialize};
 use tempfile::{TempDir, tempdir};

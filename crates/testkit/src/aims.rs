@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use process_hub_typed::layer::Topic;
+use process_hub_typed::__private::layer::Topic;
 use process_hub_typed::{ChildId, HubId};
 
 use crate::cluster::Cluster;

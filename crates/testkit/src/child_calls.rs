@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::{Outgoing, Transmission, decode};
 use process_hub_typed::core::driver::{Reply, Request};
 use process_hub_typed::core::request::CallError as Refusal;
-use process_hub_typed::layer::{Outgoing, Transmission, decode};
 use process_hub_typed::{CallError, ChildId, Partition, Runtime};
 use serde_json::Value;
 

@@ -207,15 +207,6 @@ impl Cluster {
         }
     }
 
-    /// Limits each connection between nodes to this many bytes in a second. Only for this project's tests.
-    #[doc(hidden)]
-    pub fn throttle(&self, bytes_per_second: u64) {
-        self.world.record_fault(ClusterFault::Disturbance);
-        for link in self.world.links() {
-            link.bandwidth.store(bytes_per_second, Ordering::Relaxed);
-        }
-    }
-
     /// How often children and hook handlers have panicked so far, in all incarnations.
     #[must_use]
     pub fn panics(&self) -> u64 {
@@ -414,5 +405,20 @@ impl Cluster {
         self.machine(index)
             .latest_incarnation()
             .unwrap_or_else(|| unreachable!("a scenario begins once every node has started"))
+    }
+}
+
+/// A fault that only this project's tests inject.
+pub trait Throttle {
+    /// Limits each connection between nodes to this many bytes in a second.
+    fn throttle(&self, bytes_per_second: u64);
+}
+
+impl Throttle for Cluster {
+    fn throttle(&self, bytes_per_second: u64) {
+        self.world.record_fault(ClusterFault::Disturbance);
+        for link in self.world.links() {
+            link.bandwidth.store(bytes_per_second, Ordering::Relaxed);
+        }
     }
 }

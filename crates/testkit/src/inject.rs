@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_typed::__private::leaving::leave_without_signals;
 use process_hub_typed::core::steering::SteerError as Why;
-use process_hub_typed::leaving::leave_without_signals;
 use process_hub_typed::{ChildId, Hub, HubId, NodeId, Partition, SteerError};
 
 use crate::client::run_staggered;

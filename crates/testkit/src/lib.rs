@@ -77,3 +77,9 @@ pub use notes::note;
 pub use seeds::{seed, seeds};
 // Users see `Simulation` only as an alias, so a link to it from another item would be dead in their reference.
 pub use simulation::{Ran, Simulation};
+
+/// What the other crates of ProcessHub need of this one. It may change in any release.
+#[doc(hidden)]
+pub mod __private {
+    pub use crate::cluster::Throttle;
+}

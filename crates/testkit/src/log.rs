@@ -105,7 +105,7 @@ impl Log {
 
 /// Formats an event, or a value of a durable child.
 pub(crate) fn format_encoded(value: &[u8]) -> String {
-    match process_hub_typed::layer::decode::<Value>(value) {
+    match process_hub_typed::__private::layer::decode::<Value>(value) {
         _ if value.is_empty() => "a deletion".to_owned(),
         Ok(value) => format_value(&value),
         Err(_) => format!("a value of {} bytes", value.len()),

@@ -314,7 +314,7 @@ impl Machine {
         #[cfg(feature = "durable")]
         let first = hubs
             .iter()
-            .find(|hub| process_hub_durable::simulation::unanswered(hub).is_some())
+            .find(|hub| process_hub_durable::__private::simulation::unanswered(hub).is_some())
             .or(first);
 
         let hub = first.unwrap_or_else(|| panic!("the service has opened no hub on {name}: await `HubBuilder::start`"));

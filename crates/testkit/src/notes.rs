@@ -59,7 +59,7 @@ pub(crate) fn replace_owner(owner: Option<Owner>) -> Option<Owner> {
 /// Sends this thread's notes and marks to `world`.
 pub(crate) fn attach_world(world: &Arc<World>) {
     WORLD.set(Arc::downgrade(world));
-    process_hub_typed::layer::watch_marks(crate::marks::on_mark_reached);
+    process_hub_typed::__private::layer::watch_marks(crate::marks::on_mark_reached);
 }
 
 /// Discards this thread's further notes. A note needs the simulator's clock, which is about to become unavailable.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-use process_hub_typed::layer::Question;
+use process_hub_typed::__private::layer::Question;
 
 use crate::failure::{Promise, Violation};
 use crate::invariants::Verdict;

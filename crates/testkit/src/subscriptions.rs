@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_typed::layer::{Observer, Position, Seen};
+use process_hub_typed::__private::layer::{Observer, Position, Seen};
 use process_hub_typed::{ChildId, Hub, HubBuilder, HubId};
 
 use crate::aims::Activity;

@@ -5,9 +5,9 @@ use std::ops::Deref;
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::{Outgoing, Question, Topic, Transmission, Witness};
 use process_hub_typed::core::Node;
 use process_hub_typed::core::driver::{CallKey, ChildEvent, Effects, ExitReason, Input, Trace};
-use process_hub_typed::layer::{Outgoing, Question, Topic, Transmission, Witness};
 use process_hub_typed::{ChildId, ChildSpec, HubBuilder, HubConfig, HubId};
 
 use crate::child_calls;

@@ -1,4 +1,4 @@
-//! The interface for crates that build on a hub, such as `process-hub-durable`. Programs do not need it.
+//! The interface for crates that build on a hub, such as `process-hub-durable`. They reach it through `__private`.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -20,42 +20,29 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::child::ChildError;
-#[doc(hidden)]
 pub use crate::child::MovedType;
 use crate::child::codec::{self, CodecError};
-#[doc(hidden)]
 pub use crate::child::marks::watch_marks;
-#[doc(hidden)]
 pub use crate::child::reflect::probe::fingerprint;
-#[doc(hidden)]
 pub use crate::child::reflect::tree::{Branch, Tree};
 use crate::child::resources::MissingResource;
-#[doc(hidden)]
 pub use crate::child::resources::Resources;
-#[doc(hidden)]
 pub use crate::child::unread::{how_to_retire, is_retired_by_label, report_ignored_argument};
 use crate::instance::catch_panic;
-#[doc(hidden)]
 pub use crate::observe::checkup::InstanceCheckup;
 pub use crate::observe::spans::{Callback, Scope, are_on as spans_are_on, current_trace, set_remote_parent};
-#[doc(hidden)]
 pub use crate::observe::vitals::{Meter, Period, Symptom, Traffic, Vitals};
-#[doc(hidden)]
 pub use crate::observe::witness::{Outgoing, Question, Topic, Transmission, Witness};
 use crate::runtime::Runtime;
 use crate::shared::error::SteerError;
 pub use crate::shared::view::{RegistryPage, RegistryRow};
 use crate::shared::{Command, Hub};
 #[cfg(feature = "streams")]
-#[doc(hidden)]
 pub use crate::streams::observer::{Observer, Seen};
 #[cfg(feature = "streams")]
 pub use crate::streams::{MAX_EVENT, Position};
-#[doc(hidden)]
-pub use process_hub_codec::fields;
-#[doc(hidden)]
-pub use process_hub_codec::parameters::{Decoded, Parameter, Signature, Style};
-#[doc(hidden)]
+pub use process_hub_codec::__private::fields;
+pub use process_hub_codec::__private::parameters::{Decoded, Parameter, Signature, Style};
 pub use process_hub_core::__private::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 
 /// A boxed future.
@@ -240,13 +227,11 @@ impl Layer {
     }
 
     /// Whether the quorum and the children could do without this node in the hub.
-    #[doc(hidden)]
     pub async fn leave_situation(&self) -> Result<Situation, crate::Closed> {
         crate::shared::leave_situation(self.0.commands(), Some(self.0.id().clone())).await
     }
 
     /// Lets the losses from now on count for this node's next leave from the hub, or takes that back.
-    #[doc(hidden)]
     pub async fn keep_account(&self, is_open: bool) {
         // A node that has ended has settled its account.
         let _ = self
@@ -257,7 +242,6 @@ impl Layer {
     }
 
     /// The hub's part of [`NodeHandle::checkup`](crate::NodeHandle::checkup). `None` once the hub has ended.
-    #[doc(hidden)]
     pub async fn checkup(&self) -> Option<crate::HubCheckup> {
         let (answer, checkup) = tokio::sync::oneshot::channel();
         self.0.commands().send(crate::shared::Command::Checkup { answer }).await.ok()?;
@@ -265,7 +249,6 @@ impl Layer {
     }
 
     /// The condition of this node's instance with this sequence number.
-    #[doc(hidden)]
     pub async fn instance(&self, sequence: u64) -> Option<InstanceCheckup> {
         let (answer, instance) = tokio::sync::oneshot::channel();
         self.0
@@ -278,7 +261,6 @@ impl Layer {
     }
 
     /// The builder's options that should be equal on all nodes, and that nodes do not compare when they meet.
-    #[doc(hidden)]
     #[must_use]
     pub fn local_options(&self) -> BTreeMap<String, String> {
         let shared = self.0.shared();
@@ -303,7 +285,6 @@ impl Layer {
     }
 
     /// Reports a symptom for the span `lasts`, and logs the symptom at growing intervals.
-    #[doc(hidden)]
     pub fn warn(&self, lasts: Duration, symptom: Symptom) {
         if self.vitals().should_log(self.now(), &symptom) {
             let Symptom { check, message: problem, remedy, .. } = &symptom;
@@ -313,7 +294,6 @@ impl Layer {
     }
 
     /// The recent calls and failures of the hub on this node.
-    #[doc(hidden)]
     #[must_use]
     pub fn vitals(&self) -> &Arc<Vitals> {
         &self.0.shared().timing.vitals
@@ -448,7 +428,6 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 ///
 /// # Errors
 /// As [`encode`].
-#[doc(hidden)]
 pub fn encode_request<T: Serialize>(request: &T, signatures: &[Signature], limit: usize) -> Result<Bytes, CodecError> {
     codec::encode_request(request, signatures, limit)
 }
@@ -457,7 +436,6 @@ pub fn encode_request<T: Serialize>(request: &T, signatures: &[Signature], limit
 ///
 /// # Errors
 /// As [`decode`], and when the sender requires an argument that `T` does not take.
-#[doc(hidden)]
 pub fn decode_request<T: DeserializeOwned>(bytes: &[u8], signatures: &[Signature]) -> Result<Decoded<T>, CodecError> {
     codec::decode_request(bytes, signatures)
 }

@@ -62,12 +62,30 @@ compile_error!(
 #[cfg(test)]
 extern crate self as process_hub_typed;
 
+// The rooms, from top to bottom. A room imports from its own row and from the rows below it.
+//
+// | rooms | job |
+// |---|---|
+// | `test_aids` | aids for the tests of users: of one child, of a release, and of a runtime |
+// | `handle` | what a program holds of a node, a hub or a child, and the operations on them |
+// | `event_loop` | the one task that owns the core: it passes inputs in, and applies the effects |
+// | `links`, `streams` | connections to other nodes; subscriptions and streamed replies |
+// | `shared` | the state, commands and errors that the handles and the loop have in common |
+// | `child`, `instance` | the trait that users implement; the task and mailbox of one running child |
+// | `observe` | the ways to watch a node: checkups, statistics, spans and flight records |
+// | `runtime` | the interface to an async runtime: tasks, clocks and randomness |
+//
+// The file `layer.rs` stands beside the rooms. It gathers what the crates that build on a hub need of them.
+
+#[doc(hidden)]
+pub mod __private;
+
 // The files in `examples/` are parts of doc comments. They need the macros and TCP, so the package `manual` runs them.
 mod child;
 mod event_loop;
 mod handle;
 mod instance;
-pub mod layer;
+mod layer;
 mod links;
 mod observe;
 mod runtime;
@@ -87,9 +105,6 @@ pub use test_aids::release;
 pub use test_aids::testing;
 
 use process_hub_core::__private::log;
-
-#[doc(hidden)]
-pub use crate::instance::progress::advance_coarse_clock;
 
 pub use child::clock::Clock;
 pub use child::codec::{CodecError, Encoding, OldArgs};

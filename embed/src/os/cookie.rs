@@ -2,7 +2,7 @@
 
 use std::{format, io};
 
-use process_hub_codec::user_secrets::UserSecret;
+use process_hub_codec::__private::user_secrets::UserSecret;
 use process_hub_core::wire::Cookie;
 
 /// The private cookie of the user who runs this process. The program `process-hub` and typed nodes use it by default,

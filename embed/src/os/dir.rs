@@ -13,7 +13,7 @@ use std::vec::Vec;
 use std::{format, thread};
 
 use bytes::Bytes;
-use process_hub_codec::files;
+use process_hub_codec::__private::files;
 
 use crate::{BoxError, Files};
 

@@ -135,7 +135,7 @@ async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
         let hub = cluster.hub(cluster.pick(("node", number), &(0..cluster.size()).collect::<Vec<_>>()));
         let timeout = Duration::from_millis(cluster.pick(("timeout", number), &[300, 15_000]));
         let account = hub.durable_ref::<Account<SLEEPY>>(name).unwrap().with_timeout(timeout);
-        let layer = process_hub::layer::Layer::of(&hub);
+        let layer = process_hub::__private::layer::Layer::of(&hub);
         layer.within(2 * timeout, account.call(ask)).await;
     }
 }

@@ -1,5 +1,5 @@
-//! Tests of the harness that run on both madsim and turmoil: `transport-turmoil` includes this module too. `crate::sim`
-//! names the crate of the simulator in use.
+//! Tests of the harness that run on both madsim and turmoil: `crates/testkit/tests` includes this module too.
+//! `crate::sim` names the crate of the simulator in use.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use process_hub::layer::Layer;
+use process_hub::__private::layer::Layer;
 use process_hub::prelude::*;
 use process_hub::{Runtime, Subscription};
 use serde::{Deserialize, Serialize};
@@ -202,7 +202,7 @@ fn a_subscription_to_a_durable_child_survives_sleep_and_moves_without_a_gap() {
                 assert_eq!(updates.next().await, Some(Update::Event(round, Arc::new((round, 9)))));
             }
             cluster.sleep(Duration::from_secs(12)).await;
-            assert!((0..3).all(|node| process_hub_durable::simulation::awake(&cluster.hub(node)) == 0));
+            assert!((0..3).all(|node| process_hub_durable::__private::simulation::awake(&cluster.hub(node)) == 0));
 
             if round < 3 {
                 cluster

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
-use process_hub::layer::Layer;
+use process_hub::__private::layer::Layer;
 use process_hub::prelude::*;
 use process_hub::{EndReason, Restart, ServeCause, StopReason};
 use process_hub_history::checks::busy::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};

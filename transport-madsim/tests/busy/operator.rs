@@ -6,10 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use process_hub::leaving::leave_without_signals;
+use process_hub::__private::leaving::leave_without_signals;
 use process_hub::{Child as _, NodeHandle, NodeOptions};
 use process_hub_history::checks::busy::{Child, History, Leave, Losses, Readiness, Span, Verb};
 use process_hub_madsim::{Cluster, note};
+use process_hub_testkit::__private::Throttle;
 
 use super::child::{Keeper, with_kind};
 use super::incident::readiness;

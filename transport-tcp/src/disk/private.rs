@@ -1,6 +1,6 @@
 //! Creates and replaces files that only their owner can access, with the same code as an embedded node.
 
-pub(crate) use process_hub_codec::files::{
+pub(crate) use process_hub_codec::__private::files::{
     TEMP_SUFFIX, commit, create, create_dir, create_synced_dir, replace, temp_path,
 };
 

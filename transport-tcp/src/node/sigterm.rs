@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::__private::layer::{Layer, Symptom};
 use process_hub_typed::{NodeHandle, Runtime};
 
 /// The interval between checks, and so the time that a program has to install its handler.

@@ -3,7 +3,7 @@
 use std::io;
 use std::pin::Pin;
 
-use process_hub_codec::user_secrets::UserSecret;
+use process_hub_codec::__private::user_secrets::UserSecret;
 use process_hub_core::id::{Addr, NodeId};
 use process_hub_typed::record::Sink;
 use process_hub_typed::saved::Store;

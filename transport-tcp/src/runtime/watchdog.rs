@@ -32,7 +32,9 @@ impl Watchdog {
             move || (0..metrics.num_workers()).any(|at| metrics.worker_park_unpark_count(at).is_multiple_of(2));
         let watch = move || {
             while dropped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
-                process_hub_typed::advance_coarse_clock(u32::try_from(ORIGIN.elapsed().as_secs()).unwrap_or(u32::MAX));
+                process_hub_typed::__private::advance_coarse_clock(
+                    u32::try_from(ORIGIN.elapsed().as_secs()).unwrap_or(u32::MAX),
+                );
                 if has_second_worker && is_any_busy() {
                     drop(handle.spawn(async {}));
                 }

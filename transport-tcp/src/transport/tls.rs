@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use process_hub_core::id::Addr;
-use process_hub_embed::credentials::{
+use process_hub_embed::__private::credentials::{
     CHECK_INTERVAL, Configs, Credentials, PLACEHOLDER_NAME, describe_error, is_rejection,
 };
 use process_hub_typed::{Channel, ConnectError, Connection, Peer, Transport};
@@ -161,9 +161,9 @@ mod tests {
 
     use std::path::Path;
 
-    use process_hub_embed::credentials::EXPIRY_WARNING_PERIOD;
+    use process_hub_embed::__private::credentials::EXPIRY_WARNING_PERIOD;
     #[cfg(unix)]
-    use process_hub_embed::credentials::stamp;
+    use process_hub_embed::__private::credentials::stamp;
     use process_hub_typed::Listener;
     use rcgen::string::Ia5String;
     use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose as Usage, IsCa, KeyPair, SanType};

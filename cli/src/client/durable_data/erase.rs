@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use process_hub_durable::__private::selector_of;
 use process_hub_durable::backup::INBOX;
 use process_hub_durable::{Erasure, ErasurePage};
 use serde_json::json;
@@ -169,7 +170,7 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
     }
 
     let has_own = !matching.is_empty();
-    let selector = eraser.erasure.selector();
+    let selector = selector_of(&eraser.erasure);
     if !has_own && foreign.is_empty() && !args.force {
         selectors::reject_likely_typo(selector)?;
         warn(format_args!("no child with {selector} has data"));

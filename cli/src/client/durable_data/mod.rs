@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 pub(super) use each::change_each;
 pub(super) use erase::erase;
-use process_hub_durable::Selector;
+use process_hub_durable::__private::Selector;
 use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;

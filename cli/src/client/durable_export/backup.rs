@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
-use process_hub_durable::backup::OperatorSettings;
-use process_hub_durable::backup::commands::{Pulled, back_up};
+use process_hub_durable::__private::OperatorSettings;
+use process_hub_durable::__private::commands::{Pulled, back_up};
 use serde_json::json;
 use tempfile::NamedTempFile;
 

@@ -17,7 +17,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use process_hub_durable::backup::commands::{Pulled, Tally};
+use process_hub_durable::__private::commands::{Pulled, Tally};
 use serde_json::{Value, json};
 
 pub(super) use self::backup::backup;

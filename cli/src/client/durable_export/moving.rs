@@ -5,7 +5,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use process_hub_admin::Signals;
-use process_hub_durable::backup::commands::{self, Children, Held, Mover, Pulled, Tally};
+use process_hub_durable::__private::commands::{self, Children, Held, Mover, Pulled, Tally};
 use process_hub_durable::backup::{Archive, Pause, VersionPage};
 use process_hub_durable::store::{AnyStore, StateStore, StoreId};
 use process_hub_typed::ChildId;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 
-use process_hub_durable::backup::PendingWork;
+use process_hub_durable::__private::PendingWork;
 
 use crate::api::durable::{IdsRow, RecordRow};
 use crate::client::HubClient;

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
-use process_hub_durable::backup::OperatorSettings;
-use process_hub_durable::backup::commands::{Held, Restore, Restorer, Tally};
+use process_hub_durable::__private::OperatorSettings;
+use process_hub_durable::__private::commands::{Held, Restore, Restorer, Tally};
 use serde_json::{Value, json};
 
 use super::format::Ending;

@@ -5,8 +5,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::task::{Context, Poll, Waker};
 use std::thread;
 
+use process_hub_durable::__private::commands::{Children, CommandError, Held, RENEW_EVERY, Session};
 use process_hub_durable::ErrorKind;
-use process_hub_durable::backup::commands::{Children, CommandError, Held, RENEW_EVERY, Session};
 use process_hub_durable::backup::{Maintenance, VersionPage};
 use process_hub_typed::ChildId;
 use serde_json::Value;

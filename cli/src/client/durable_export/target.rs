@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use process_hub_durable::__private::commands::Tally;
 use process_hub_durable::DurableError;
 use process_hub_durable::backup::Archive;
-use process_hub_durable::backup::commands::Tally;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 

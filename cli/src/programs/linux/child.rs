@@ -7,7 +7,8 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::spec::Labels;
 use process_hub_tcp::kinds::AnyJson;
-use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::__private::layer::{Layer, Symptom};
+use process_hub_typed::__private::spawn_helper;
 use process_hub_typed::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
 use serde_json::Value;
 use tokio::sync::watch;
@@ -150,7 +151,7 @@ impl Program {
             self.stop.subscribe(),
         );
 
-        ctx.spawn_helper(task, |this, (ran, outcome), ctx| {
+        spawn_helper(ctx, task, |this, (ran, outcome), ctx| {
             this.shared
                 .backoff()
                 .record_exit(Layer::of(ctx.hub()).now(), ctx.id(), this.last_restart_delay, ran);

@@ -14,7 +14,7 @@ use std::process::Child;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::__private::layer::{Layer, Symptom};
 use process_hub_typed::{ChildId, Hub, Runtime};
 use rustix::process::Pid;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

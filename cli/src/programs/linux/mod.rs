@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use process_hub_admin::shared::SettingCheck;
 use process_hub_core::spec::Labels;
-use process_hub_typed::layer::{Layer, Symptom};
+use process_hub_typed::__private::layer::{Layer, Symptom};
 use process_hub_typed::{ChildError, ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
 
 use self::child::{Program, Shared};

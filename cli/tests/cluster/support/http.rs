@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use process_hub_codec::user_secrets::UserSecret;
+use process_hub_codec::__private::user_secrets::UserSecret;
 use serde_json::{Value, json};
 use ureq::Agent;
 use ureq::http::Request;

@@ -25,7 +25,7 @@ use std::io::Read;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use process_hub_codec::user_secrets::UserSecret;
+use process_hub_codec::__private::user_secrets::UserSecret;
 
 /// The deadline of every wait. Only a failing test reaches it, so it suits a slow and busy machine. To show that a node
 /// does not wait for one of its timeouts, set that timeout far beyond this one.

@@ -8,7 +8,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use process_hub_durable::{AlarmInfo, Durables, ErrorKind, Selector};
+use process_hub_durable::__private::{self, Selector};
+use process_hub_durable::{AlarmInfo, Durables, ErrorKind};
 use process_hub_typed::{ChildId, NodeHandle};
 use serde::Deserialize;
 use serde_json::Value;
@@ -93,8 +94,7 @@ async fn list(
 
     let limit = page.limit.unwrap_or(DEFAULT_PAGE).min(LONGEST_PAGE);
     if page.states {
-        let (lines, next) = durables
-            .states(&kind, &page.prefix, after.as_ref(), limit)
+        let (lines, next) = __private::states(&durables, &kind, &page.prefix, after.as_ref(), limit)
             .await
             .map_err(bad_prefix)?;
         return Ok(Json(LinesRow { lines, next: next.map(|id| id.to_string()) }).into_response());
@@ -221,7 +221,10 @@ async fn explain(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Expl
     let id = child_id(&id)?;
     let shard = durables.shard(&kind, &id).map_err(failed)?;
     let why = explain_child(&node, &name, shard.as_str()).await?;
-    Ok(Json(ExplanationRow { served_by: durables.detour(&kind, &id).map(|node| node.to_string()), ..why }))
+    Ok(Json(ExplanationRow {
+        served_by: __private::detour(&durables, &kind, &id).map(|node| node.to_string()),
+        ..why
+    }))
 }
 
 async fn erase(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value> {

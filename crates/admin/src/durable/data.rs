@@ -9,6 +9,7 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::{Json, Router};
 use data_encoding::HEXLOWER;
+use process_hub_durable::__private;
 use process_hub_durable::{Erasure, ErasurePage};
 use process_hub_typed::{ChildId, NodeHandle};
 use serde::Deserialize;
@@ -49,8 +50,7 @@ async fn rows(
     let invalid =
         |_| ApiError::bad_request("malformed_request", "`after` is invalid", "give the `next` of the previous page");
     let from = HEXLOWER.decode(choice.after.unwrap_or_default().as_bytes()).map_err(invalid)?;
-    let page = durables(&node, &name)?
-        .rows(&kind, &id, choice.name.as_deref(), &from)
+    let page = __private::rows(&durables(&node, &name)?, &kind, &id, choice.name.as_deref(), &from)
         .await
         .map_err(failed)?;
 
@@ -103,9 +103,7 @@ async fn change_each(node: NodeHandle, path: KindPath, each: Each, message: Opti
     }
 
     let timeout = timeout_ms.map(|asked| wait_of(Some(asked), Duration::ZERO));
-    let lines = durables(&node, &name)?
-        .change_each(&kind, &ids, &key, message.as_ref(), timeout)
-        .await;
+    let lines = __private::change_each(&durables(&node, &name)?, &kind, &ids, &key, message.as_ref(), timeout).await;
     Ok(Json(LinesRow { lines: lines.map_err(failed)?, next: None }))
 }
 

@@ -3,6 +3,7 @@
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::{Json, Router};
+use process_hub_durable::__private;
 use process_hub_typed::NodeHandle;
 use serde::Deserialize;
 
@@ -25,7 +26,7 @@ async fn backlog(State(node): State<NodeHandle>, path: HubPath) -> Answer<InboxR
 }
 
 async fn schema(State(node): State<NodeHandle>, path: HubPath) -> Answer<InboxSchemaRow> {
-    let repair = durables(&node, &path?.0)?.inbox_repair().await.map_err(failed)?;
+    let repair = __private::inbox_repair(&durables(&node, &path?.0)?).await.map_err(failed)?;
     let (flaw, sql) = repair.unzip();
     Ok(Json(InboxSchemaRow { flaw: flaw.map(str::to_owned), sql }))
 }

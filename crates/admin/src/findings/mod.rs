@@ -11,7 +11,7 @@ mod work_checks;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use checks::check;
-use process_hub_typed::layer::Symptom;
+use process_hub_typed::__private::layer::Symptom;
 use serde::Serialize;
 
 /// How grave a finding is.

@@ -2,7 +2,7 @@
 //!
 //! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
-use process_hub_typed::layer::Symptom;
+use process_hub_typed::__private::layer::Symptom;
 
 use super::Level::{Error, Note, Warning};
 use super::ScopedFindings;

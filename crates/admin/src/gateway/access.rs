@@ -11,7 +11,7 @@ use axum::BoxError;
 use axum::http::StatusCode;
 use data_encoding::BASE64URL_NOPAD;
 use futures_util::future::BoxFuture;
-use process_hub_durable::Selector;
+use process_hub_durable::__private::Selector;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;

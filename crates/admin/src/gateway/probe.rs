@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use axum::Router;
 use process_hub_durable::DurableHub;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Hub;
-use process_hub_typed::layer::Layer;
 
 use crate::durable::answers::ok;
 use crate::http::error::ApiError;

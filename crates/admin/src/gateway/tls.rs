@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use process_hub_typed::layer::{DAMAGED_PEM, pem_certificates, pem_key};
+use process_hub_typed::__private::layer::{DAMAGED_PEM, pem_certificates, pem_key};
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject;

@@ -3,6 +3,7 @@
 //! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::http::HeaderMap;
+use process_hub_durable::__private;
 use process_hub_durable::{DurableError, Durables};
 use sfv::visitor::Ignored;
 use sfv::{BareItemFromInput, Parser};
@@ -25,7 +26,7 @@ impl Key {
     /// The name under which this child has the key, or will get it.
     pub(crate) async fn name_at(self, durables: &Durables, kind: &str, id: &str) -> Result<String, DurableError> {
         let Some(literal) = self.literal else { return Ok(self.name) };
-        let is_stored = durables.has_literal_key(kind, id, &literal).await?;
+        let is_stored = __private::has_literal_key(durables, kind, id, &literal).await?;
         Ok(if is_stored { literal } else { self.name })
     }
 }

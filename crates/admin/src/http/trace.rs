@@ -5,7 +5,7 @@ use axum::http::HeaderMap;
 use axum::middleware::Next;
 use axum::response::Response;
 use process_hub_core::driver::TraceContext;
-use process_hub_typed::layer::set_remote_parent;
+use process_hub_typed::__private::layer::set_remote_parent;
 use tracing::Instrument;
 
 /// Middleware that runs a request in a span whose parent is the span named by the `traceparent` header.

@@ -5,8 +5,9 @@
 use std::collections::BTreeMap;
 
 use process_hub_core::status::MemberState;
-use process_hub_durable::{DurableHub, Workload, is_shard};
-use process_hub_typed::layer::{Layer, Traffic};
+use process_hub_durable::__private::{self, Workload};
+use process_hub_durable::{DurableHub, is_shard};
+use process_hub_typed::__private::layer::{Layer, Traffic};
 use process_hub_typed::{Hub, HubCheckup, NodeHandle, Runtime};
 
 use crate::http::error::ApiError;
@@ -116,7 +117,7 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
 
     // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too
     symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));
-    symptoms.extend(durables.store_risks());
+    symptoms.extend(__private::store_risks(&durables));
 
     // Finding `store_bloated` (warning): while old versions pile up in [PostgreSQL](../durable/postgres.md#vacuum), or
     //   in [SQLite's log](../durable/stores.md#sqlite)
@@ -148,7 +149,7 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
             .into_iter()
             .map(|(kind, it)| (kind, recent_calls(it)))
             .collect(),
-        work: durables.workloads().into_iter().map(recent_work).collect(),
+        work: __private::workloads(&durables).into_iter().map(recent_work).collect(),
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use process_hub_core::steering::Explanation;
+use process_hub_typed::__private::layer::{InstanceCheckup, Layer};
 use process_hub_typed::Hub;
-use process_hub_typed::layer::{InstanceCheckup, Layer};
 
 use crate::reports::peers;
 use crate::shared::api::steering::ExplanationRow;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{CallError, CallRefusal, ChildId, Hub, NodeId};
 use serde::de::DeserializeOwned;
 

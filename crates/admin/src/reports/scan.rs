@@ -3,8 +3,8 @@
 //! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
 use axum::http::StatusCode;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Hub;
-use process_hub_typed::layer::Layer;
 
 use crate::http::error::ApiError;
 

@@ -2,8 +2,9 @@
 
 use axum::body::Bytes;
 use process_hub_core::config::limits;
+use process_hub_durable::__private;
 use process_hub_durable::DurableHub;
-use process_hub_typed::layer::{Layer, Traffic};
+use process_hub_typed::__private::layer::{Layer, Traffic};
 use process_hub_typed::{ChildError, NodeHandle, Runtime};
 use serde::Serialize;
 
@@ -53,7 +54,7 @@ fn traffic(layer: &Layer) -> Bytes {
 }
 
 fn work(layer: &Layer) -> Bytes {
-    json_within_limit(layer.hub().durables().workloads(), |all| {
+    json_within_limit(__private::workloads(&layer.hub().durables()), |all| {
         all.iter_mut().filter_map(|it| it.traffic.as_mut()).collect()
     })
 }

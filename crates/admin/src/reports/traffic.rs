@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use process_hub_durable::Workload;
-use process_hub_typed::layer::{Period, Traffic};
+use process_hub_durable::__private::Workload;
+use process_hub_typed::__private::layer::{Period, Traffic};
 
 use crate::shared::api::traffic::{BusyChild, KindTraffic, Point, WorkTraffic};
 

@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use futures_util::future::join;
 use process_hub_core::__private::leave::drain::{Action, Census, DrainAndLeave, Drained, Obstacle};
 use process_hub_core::steering::SteerError as Why;
-use process_hub_durable::Stopping;
-use process_hub_typed::layer::Layer;
+use process_hub_durable::__private::Stopping;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{Hub, LeaveHubError, Runtime, SteerError};
 use tokio::time::{sleep, timeout};
 

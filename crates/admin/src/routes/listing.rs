@@ -6,7 +6,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use process_hub_core::spec::Role;
 use process_hub_durable::is_shard;
-use process_hub_typed::layer::{Layer, RegistryPage, RegistryRow};
+use process_hub_typed::__private::layer::{Layer, RegistryPage, RegistryRow};
 use process_hub_typed::{ChildId, ChildLookup, Hub, NodeHandle, NodeId};
 use serde::{Deserialize, Serialize};
 

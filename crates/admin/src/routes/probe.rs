@@ -14,7 +14,7 @@ use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use process_hub_durable::{DurableError, DurableHub, ErrorKind};
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{NodeHandle, NotReady, Runtime};
 use serde_json::json;
 

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use process_hub_core::id::ChildId;
-use process_hub_typed::layer::RegistryRow;
+use process_hub_typed::__private::layer::RegistryRow;
 use process_hub_typed::{ChildLookup, Hub, NodeHandle, NotReady};
 use serde::Deserialize;
 

@@ -12,7 +12,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use process_hub_core::request::Status;
 use process_hub_core::steering::Change;
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{Hub, NodeHandle};
 
 use crate::http::body::LimitedJson;

@@ -6,8 +6,9 @@ use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use futures_util::future::{join, join_all};
-use process_hub_durable::{DurableHub, Workload};
-use process_hub_typed::layer::{Layer, Traffic};
+use process_hub_durable::__private::{self, Workload};
+use process_hub_durable::DurableHub;
+use process_hub_typed::__private::layer::{Layer, Traffic};
 use process_hub_typed::{NodeHandle, Runtime};
 
 use crate::http::error::ApiError;
@@ -57,7 +58,12 @@ pub(crate) async fn traffic(
     }
 
     let mut work = BTreeMap::<String, Vec<Workload>>::new();
-    for workload in workloads.into_iter().flatten().chain([durables.workloads()]).flatten() {
+    for workload in workloads
+        .into_iter()
+        .flatten()
+        .chain([__private::workloads(&durables)])
+        .flatten()
+    {
         kinds.entry(workload.kind.clone()).or_default();
         work.entry(workload.kind.clone()).or_default().push(workload);
     }

@@ -1,6 +1,6 @@
 //! Decodes UTF-8 text, and reports other encodings with a helpful error.
 
-use process_hub_typed::layer::foreign;
+use process_hub_typed::__private::layer::foreign;
 
 /// The reason why some bytes are not valid UTF-8 text.
 #[derive(Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -10,7 +10,7 @@ use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAcces
 
 use super::parts::{Entry, Parts, REQUIRED};
 use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, MAX_NAME_LEN, SOME_NIL, TABLE, U128};
-use crate::IgnoredFields;
+use crate::__private::IgnoredFields;
 use crate::parameters::{named_argument, required_argument};
 use crate::stack::Stack;
 

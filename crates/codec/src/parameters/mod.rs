@@ -17,9 +17,10 @@ use self::outline::{Form, Outline};
 pub use self::required::{encode_message, encode_named};
 use self::surplus::Surplus;
 pub(crate) use self::surplus::{named_argument, required_argument};
+use crate::__private::IgnoredFields;
 use crate::pack::Splitter;
 use crate::pack::parts::{self, NIL, Parts};
-use crate::{Error, IgnoredFields, MAX_PAYLOAD_IN_MEMORY, MAX_STATE_IN_MEMORY, PACK_PREFIX};
+use crate::{Error, MAX_PAYLOAD_IN_MEMORY, MAX_STATE_IN_MEMORY, PACK_PREFIX};
 
 /// The parameters of a method, or of `start`.
 #[derive(Clone, Copy, Debug)]
@@ -229,7 +230,7 @@ pub fn decode_message<T: DeserializeOwned + 'static>(
     signatures: &[Signature],
 ) -> Result<Decoded<T>, Error> {
     if signatures.is_empty() {
-        return crate::decode_shared(bytes).map(|value| Decoded { value, ignored: None });
+        return crate::__private::decode_shared(bytes).map(|value| Decoded { value, ignored: None });
     }
 
     decode_within::<T, MAX_PAYLOAD_IN_MEMORY>(bytes, signatures)
@@ -263,7 +264,7 @@ fn decode_within<T: DeserializeOwned, const LIMIT: usize>(
 #[inline(never)]
 pub fn convert<T: DeserializeOwned>(bytes: &[u8], signatures: &[Signature], error: Error) -> Result<Decoded<T>, Error> {
     for reading in readings(bytes, signatures).unwrap_or_default() {
-        if let Ok(value) = crate::decode_large(&reading.bytes) {
+        if let Ok(value) = crate::__private::decode_large(&reading.bytes) {
             return Ok(Decoded { value, ignored: surplus::judge(reading.surplus)? });
         }
     }

@@ -1,6 +1,7 @@
 //! The quick ways of bytes and blobs give the results of the general ones, and of `rmp-serde`.
 
 use super::*;
+use crate::__private::{MIN_SHARED_LEN, decode_shared};
 
 /// Decodes the bytes as a list of `T`, and again as any value, which takes none of the quick ways.
 fn compare_readers<T: DeserializeOwned + Serialize>(bytes: &[u8]) {

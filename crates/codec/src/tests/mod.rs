@@ -346,7 +346,7 @@ fn bincode_cannot_overflow_the_stack_or_loop() {
     for error in [
         decode::<Tree>(&nested(&[3, 1], 200_000)).unwrap_err(),
         decode::<Tree>(&nested(&[4, 1, 0], 150_000)).unwrap_err(),
-        decode_large::<Chain>(&nested(&[1], 500_000)).unwrap_err(),
+        crate::__private::decode_large::<Chain>(&nested(&[1], 500_000)).unwrap_err(),
     ] {
         assert!(error.to_string().ends_with("nested too deeply"), "{error}");
     }
@@ -403,7 +403,7 @@ fn both_forms_name_their_ignored_fields_once() {
     let old = [1, 2].map(|kept| Old { kept, gone: Inner { deeper: 0 } });
     let prefix = || crate::PACK_PREFIX.to_vec();
     for bytes in [crate::pack::write(&old, prefix()), crate::pack::write_dense(&old, prefix())] {
-        let (new, ignored) = crate::decode_large_with_ignored::<[New; 2]>(&bytes.unwrap()).unwrap();
+        let (new, ignored) = crate::__private::decode_large_with_ignored::<[New; 2]>(&bytes.unwrap()).unwrap();
         assert_eq!((new.map(|it| it.kept), ignored.names), ([1, 2], vec!["gone".to_owned()]));
     }
 }

@@ -94,7 +94,7 @@ impl Store {
         budget.bytes = 64 << 20;
 
         let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
-        let hub = process_hub_durable::simulation::without_audit(node.hub(config));
+        let hub = process_hub_durable::__private::simulation::without_audit(node.hub(config));
         let hub = hub
             .state_store(store)
             .durable_budget(budget)

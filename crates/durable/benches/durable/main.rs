@@ -128,7 +128,7 @@ impl Cluster {
             .unwrap();
 
         let hub = node.hub(config);
-        let hub = process_hub_durable::simulation::without_audit(hub);
+        let hub = process_hub_durable::__private::simulation::without_audit(hub);
         let hub = hub
             .state_store(AnyStore::from_url(url).unwrap())
             .durable::<Document>()

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use process_hub_durable::__private::simulation::{Holds, time_locks, without_audit};
 use process_hub_durable::prelude::*;
-use process_hub_durable::simulation::{Holds, time_locks, without_audit};
 use process_hub_durable::store::{
     Due, Listing, Loaded, Memory, Read, RowStore, Scan, StoreError, StoreId, Write, Written,
 };

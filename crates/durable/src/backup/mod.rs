@@ -11,15 +11,14 @@
 //!
 //! [`Durables::begin_maintenance`](crate::Durables::begin_maintenance) pauses the hub.
 
-#[doc(hidden)]
-pub mod commands;
+pub(crate) mod commands;
 mod export;
 mod import;
 mod inbox;
 mod kinds;
 mod maintenance;
 mod moving;
-mod restoring;
+pub(crate) mod restoring;
 pub(crate) mod simulated;
 mod snapshot;
 
@@ -37,8 +36,6 @@ pub use self::kinds::retire;
 pub use self::maintenance::Pause;
 #[cfg(test)]
 pub(crate) use self::maintenance::SETTLING;
-#[doc(hidden)]
-pub use self::restoring::{OperatorSettings, PendingWork};
 pub use self::snapshot::Snapshot;
 use crate::error::{DurableError, ErrorKind};
 pub use crate::machine::Maintenance;

@@ -105,154 +105,149 @@ fn row_line(index: &RowIndex, row: &Entry) -> Option<Value> {
     Some(line(place.into_iter().chain(content)))
 }
 
-impl Durables {
-    /// The next stored states of the children whose ids begin with `prefix`, and the `after` of the next page.
-    ///
-    /// # Errors
-    /// When the kind is unknown, the prefix is invalid, or the store fails.
-    #[doc(hidden)]
-    pub async fn states(
-        &self,
-        kind: &str,
-        prefix: &str,
-        after: Option<&ChildId>,
-        limit: usize,
-    ) -> Result<Lines<ChildId>, DurableError> {
-        let (node, _) = self.with_store(kind)?;
-        require_own_store(node)?;
+/// The next stored states of the children whose ids begin with `prefix`, and the `after` of the next page.
+///
+/// # Errors
+/// When the kind is unknown, the prefix is invalid, or the store fails.
+pub async fn states(
+    durables: &Durables,
+    kind: &str,
+    prefix: &str,
+    after: Option<&ChildId>,
+    limit: usize,
+) -> Result<Lines<ChildId>, DurableError> {
+    let (node, _) = durables.with_store(kind)?;
+    require_own_store(node)?;
 
-        let ListPage { ids, next } = ids_under(node, kind, prefix, after, false).await?;
-        let mut lines = Vec::new();
-        let mut bytes = 0;
-        for ids in ids.chunks(BATCH) {
-            let bodies = bodies(node, kind, ids).await?;
-            for (id, body) in ids.iter().zip(bodies) {
-                let Some(body) = body else { continue };
-                lines.extend(state_line(id, &body));
-                bytes += body.len();
-                if lines.len() >= limit || bytes >= PAGE_BYTES {
-                    return Ok((lines, Some(id.clone())));
-                }
+    let ListPage { ids, next } = ids_under(node, kind, prefix, after, false).await?;
+    let mut lines = Vec::new();
+    let mut bytes = 0;
+    for ids in ids.chunks(BATCH) {
+        let bodies = bodies(node, kind, ids).await?;
+        for (id, body) in ids.iter().zip(bodies) {
+            let Some(body) = body else { continue };
+            lines.extend(state_line(id, &body));
+            bytes += body.len();
+            if lines.len() >= limit || bytes >= PAGE_BYTES {
+                return Ok((lines, Some(id.clone())));
             }
         }
-
-        Ok((lines, next))
     }
 
-    /// The next entries of a child's logs and maps, or of those with this name, and the `from` of the next page. Begin
-    /// with an empty `from`. `None` if the child has no record.
-    ///
-    /// # Errors
-    /// The same as for [`Durables::info`].
-    #[doc(hidden)]
-    pub async fn rows(
-        &self,
-        kind: &str,
-        id: &str,
-        name: Option<&str>,
-        from: &[u8],
-    ) -> Result<Option<Lines<Vec<u8>>>, DurableError> {
-        let Some(head) = self.record(kind, id).await? else { return Ok(None) };
-        let (node, address) = self.address(kind, id)?;
-        for sort in ["l", "m"] {
-            let (start, end) = match name {
-                Some(name) => (format!("{sort}{name}\0"), format!("{sort}{name}\x01")),
-                None => (sort.to_owned(), format!("{sort}\x7f")),
+    Ok((lines, next))
+}
+
+/// The next entries of a child's logs and maps, or of those with this name, and the `from` of the next page. Begin
+/// with an empty `from`. `None` if the child has no record.
+///
+/// # Errors
+/// The same as for [`Durables::info`].
+pub async fn rows(
+    durables: &Durables,
+    kind: &str,
+    id: &str,
+    name: Option<&str>,
+    from: &[u8],
+) -> Result<Option<Lines<Vec<u8>>>, DurableError> {
+    let Some(head) = durables.record(kind, id).await? else { return Ok(None) };
+    let (node, address) = durables.address(kind, id)?;
+    for sort in ["l", "m"] {
+        let (start, end) = match name {
+            Some(name) => (format!("{sort}{name}\0"), format!("{sort}{name}\x01")),
+            None => (sort.to_owned(), format!("{sort}\x7f")),
+        };
+        let keys = [start.as_bytes().max(from), end.as_bytes()].map(|name| head.rows.key_in(Area::Data, name));
+        let [Some(start), Some(end)] = keys else { break };
+        if start >= end {
+            continue;
+        }
+
+        let rows = node
+            .read_rows(&address, Select::Ascending(start, end), PAGE_ROWS)
+            .await?
+            .entries;
+        if let Some(last) = rows.last() {
+            let lines = rows.iter().filter_map(|row| row_line(&head.rows, row)).collect();
+            return Ok(Some((lines, Some([&last.key[PREFIX..], &[0][..]].concat()))));
+        }
+    }
+
+    Ok(Some((Vec::new(), None)))
+}
+
+/// Sends a message to all these children at once, or deletes them if there is no message. Each child remembers `key`,
+/// so a repeat has no further effect. An id without a record is an error, and so is a call that is rolled back. A
+/// deleted child is skipped.
+///
+/// # Errors
+/// When the kind is unknown, the key or message is invalid, or the store fails. No child has then got the request.
+pub async fn change_each(
+    durables: &Durables,
+    kind: &str,
+    ids: &[ChildId],
+    key: &str,
+    message: Option<&Value>,
+    timeout: Option<Duration>,
+) -> Result<Vec<Value>, DurableError> {
+    let (node, number) = durables.with_store(kind)?;
+    require_own_store(node)?;
+    let invalid = |text: String| DurableError::new(ErrorKind::Invalid, text);
+    if !(1..=MAX_KEY).contains(&key.len()) {
+        return Err(invalid(format!("the key has {} bytes: give one of 1 to {MAX_KEY}", key.len())));
+    }
+    let typed = &node.state.kinds[number];
+    let timeout = timeout.unwrap_or(TIMEOUT);
+    let encoded = message.map(|json| typed.encode_json(json, JsonRequest::Call)).transpose();
+    let encoded = encoded.map_err(|problem| invalid(format!("the message does not fit: {problem}")))?;
+    let request = message.map(|json| request_digest("", &encode_value(json)));
+
+    // Each child's line so far, and whether the child gets a request.
+    let mut lines = Vec::<(Vec<Field>, bool)>::new();
+    let mut requests = Vec::new();
+    for ids in ids.chunks(BATCH) {
+        let bodies = bodies(node, kind, ids).await?;
+        for (id, body) in ids.iter().zip(bodies) {
+            let (field, is_asked) = match body.map(|body| read_head(&body)) {
+                None => (Some(failure(&format!("{kind} `{id}` has no record: correct the id"))), false),
+                Some(Ok(head)) if head.state.is_none() => (Some(skipped()), false),
+                Some(Ok(head)) if message.is_none() => {
+                    let pending = head.pending.len() as u64 + head.spilled.map_or(0, |spilled| spilled.requests);
+                    ((pending > 0).then(|| ("pending", pending.into())), true)
+                }
+                Some(_) => (None, true),
             };
-            let keys = [start.as_bytes().max(from), end.as_bytes()].map(|name| head.rows.key_in(Area::Data, name));
-            let [Some(start), Some(end)] = keys else { break };
-            if start >= end {
-                continue;
-            }
 
-            let rows = node
-                .read_rows(&address, Select::Ascending(start, end), PAGE_ROWS)
-                .await?
-                .entries;
-            if let Some(last) = rows.last() {
-                let lines = rows.iter().filter_map(|row| row_line(&head.rows, row)).collect();
-                return Ok(Some((lines, Some([&last.key[PREFIX..], &[0][..]].concat()))));
-            }
-        }
-
-        Ok(Some((Vec::new(), None)))
-    }
-
-    /// Sends a message to all these children at once, or deletes them if there is no message. Each child remembers `key`,
-    /// so a repeat has no further effect. An id without a record is an error, and so is a call that is rolled back. A
-    /// deleted child is skipped.
-    ///
-    /// # Errors
-    /// When the kind is unknown, the key or message is invalid, or the store fails. No child has then got the request.
-    #[doc(hidden)]
-    pub async fn change_each(
-        &self,
-        kind: &str,
-        ids: &[ChildId],
-        key: &str,
-        message: Option<&Value>,
-        timeout: Option<Duration>,
-    ) -> Result<Vec<Value>, DurableError> {
-        let (node, number) = self.with_store(kind)?;
-        require_own_store(node)?;
-        let invalid = |text: String| DurableError::new(ErrorKind::Invalid, text);
-        if !(1..=MAX_KEY).contains(&key.len()) {
-            return Err(invalid(format!("the key has {} bytes: give one of 1 to {MAX_KEY}", key.len())));
-        }
-        let typed = &node.state.kinds[number];
-        let timeout = timeout.unwrap_or(TIMEOUT);
-        let encoded = message.map(|json| typed.encode_json(json, JsonRequest::Call)).transpose();
-        let encoded = encoded.map_err(|problem| invalid(format!("the message does not fit: {problem}")))?;
-        let request = message.map(|json| request_digest("", &encode_value(json)));
-
-        // Each child's line so far, and whether the child gets a request.
-        let mut lines = Vec::<(Vec<Field>, bool)>::new();
-        let mut requests = Vec::new();
-        for ids in ids.chunks(BATCH) {
-            let bodies = bodies(node, kind, ids).await?;
-            for (id, body) in ids.iter().zip(bodies) {
-                let (field, is_asked) = match body.map(|body| read_head(&body)) {
-                    None => (Some(failure(&format!("{kind} `{id}` has no record: correct the id"))), false),
-                    Some(Ok(head)) if head.state.is_none() => (Some(skipped()), false),
-                    Some(Ok(head)) if message.is_none() => {
-                        let pending = head.pending.len() as u64 + head.spilled.map_or(0, |spilled| spilled.requests);
-                        ((pending > 0).then(|| ("pending", pending.into())), true)
-                    }
-                    Some(_) => (None, true),
+            if is_asked {
+                let ask = match encoded.clone() {
+                    Some(message) => Ask::Call { name: Some(key), message, request },
+                    None => Ask::DeleteOnce(key),
                 };
-
-                if is_asked {
-                    let ask = match encoded.clone() {
-                        Some(message) => Ask::Call { name: Some(key), message, request },
-                        None => Ask::DeleteOnce(key),
-                    };
-                    let address = Address::new(number, id.clone());
-                    // Rule 114: the child may be deleted or erased between the read and the call.
-                    let extras = Extras { must_exist: message.is_some(), ..Extras::BRIEF };
-                    requests.push(async move { node.request_with(&address, ask, timeout, extras).await });
-                }
-                lines.push(([("id", id.as_str().into())].into_iter().chain(field).collect(), is_asked));
+                let address = Address::new(number, id.clone());
+                // Rule 114: the child may be deleted or erased between the read and the call.
+                let extras = Extras { must_exist: message.is_some(), ..Extras::BRIEF };
+                requests.push(async move { node.request_with(&address, ask, timeout, extras).await });
             }
+            lines.push(([("id", id.as_str().into())].into_iter().chain(field).collect(), is_asked));
         }
-        let results = join_all(requests).await;
-        for ((fields, _), result) in lines.iter_mut().filter(|(_, is_asked)| *is_asked).zip(results) {
-            match result {
-                Ok(_) if message.is_none() => fields.push(("deleted", true.into())),
-                Ok(reply) => {
-                    // A reply without a JSON form does not undo its call.
-                    let json = typed
-                        .reply_as_json(&reply)
-                        .or_else(|_| any_json::decode(&reply))
-                        .unwrap_or_default();
-                    if typed.is_rolled_back(&reply) {
-                        fields.push(failure(&format!("the call was rolled back, with the reply {json}")));
-                    }
-                    fields.push(("reply", json));
-                }
-                Err(error) if error.kind() == ErrorKind::NotFound => fields.push(skipped()),
-                Err(error) => fields.push(failure(&error)),
-            }
-        }
-        Ok(lines.into_iter().map(|(fields, _)| line(fields)).collect())
     }
+    let results = join_all(requests).await;
+    for ((fields, _), result) in lines.iter_mut().filter(|(_, is_asked)| *is_asked).zip(results) {
+        match result {
+            Ok(_) if message.is_none() => fields.push(("deleted", true.into())),
+            Ok(reply) => {
+                // A reply without a JSON form does not undo its call.
+                let json = typed
+                    .reply_as_json(&reply)
+                    .or_else(|_| any_json::decode(&reply))
+                    .unwrap_or_default();
+                if typed.is_rolled_back(&reply) {
+                    fields.push(failure(&format!("the call was rolled back, with the reply {json}")));
+                }
+                fields.push(("reply", json));
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => fields.push(skipped()),
+            Err(error) => fields.push(failure(&error)),
+        }
+    }
+    Ok(lines.into_iter().map(|(fields, _)| line(fields)).collect())
 }

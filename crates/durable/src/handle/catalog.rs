@@ -97,15 +97,6 @@ impl Durables {
         self.0.as_ref()?.state.storage.heads().lost_writes()
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn store_risks(&self) -> Vec<process_hub_typed::layer::Symptom> {
-        self.0
-            .as_ref()
-            .map(|node| node.state.storage.heads().risks())
-            .unwrap_or_default()
-    }
-
     /// See [`StateStore::bloat`].
     #[must_use]
     pub fn store_bloat(&self) -> Option<StoreError> {
@@ -185,14 +176,6 @@ impl Durables {
         node.kind(kind)?;
         node.shard_id(kind, id)
             .map_err(|error| DurableError::new(ErrorKind::Invalid, error))
-    }
-
-    /// The node to which this one sends a child's calls, while they cannot go through its shard.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn detour(&self, kind: &str, id: &ChildId) -> Option<process_hub_typed::NodeId> {
-        let node = self.node()?;
-        node.route(node.kind(kind).ok()?, id).detour
     }
 
     /// Like [`DurableRef::delete`](crate::DurableRef::delete), but takes the kind's name. It also works on a child
@@ -309,6 +292,22 @@ impl Durables {
         require_open(node)?;
         Ok((node, kind))
     }
+}
+
+#[must_use]
+pub fn store_risks(durables: &Durables) -> Vec<process_hub_typed::__private::layer::Symptom> {
+    durables
+        .0
+        .as_ref()
+        .map(|node| node.state.storage.heads().risks())
+        .unwrap_or_default()
+}
+
+/// The node to which this one sends a child's calls, while they cannot go through its shard.
+#[must_use]
+pub fn detour(durables: &Durables, kind: &str, id: &ChildId) -> Option<process_hub_typed::NodeId> {
+    let node = durables.node()?;
+    node.route(node.kind(kind).ok()?, id).detour
 }
 
 impl fmt::Debug for Durables {

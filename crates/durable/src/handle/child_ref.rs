@@ -6,7 +6,8 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_typed::{ChildId, EventId, Publisher, Runtime, Subscription, layer};
+use process_hub_typed::__private::layer;
+use process_hub_typed::{ChildId, EventId, Publisher, Runtime, Subscription};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

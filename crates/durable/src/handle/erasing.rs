@@ -4,8 +4,8 @@
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use process_hub_typed::__private::layer::Position;
 use process_hub_typed::ChildId;
-use process_hub_typed::layer::Position;
 use serde::{Deserialize, Serialize};
 
 use super::Durables;
@@ -49,18 +49,8 @@ impl Erasure {
         Self { prefix: prefix.into(), ..Self::default() }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn selector(&self) -> Selector<'_> {
-        if self.exact {
-            Selector::Id(&self.prefix)
-        } else {
-            Selector::Prefix(&self.prefix)
-        }
-    }
-
     fn check(&self) -> Result<(), DurableError> {
-        let selector = self.selector();
+        let selector = selector_of(self);
         let problem = match (selector.first(), selector.open_end()) {
             _ if self.prefix.is_empty() => {
                 "an empty prefix or id selects no child: name the children to erase".to_owned()
@@ -71,6 +61,16 @@ impl Erasure {
         };
 
         Err(DurableError::new(ErrorKind::Invalid, problem))
+    }
+}
+
+/// The children that an erasure chooses.
+#[must_use]
+pub fn selector_of(erasure: &Erasure) -> Selector<'_> {
+    if erasure.exact {
+        Selector::Id(&erasure.prefix)
+    } else {
+        Selector::Prefix(&erasure.prefix)
     }
 }
 

@@ -19,13 +19,6 @@ impl Durables {
             .await?)
     }
 
-    /// The first flaw of the inbox's schema, and the SQL that mends all flaws.
-    #[doc(hidden)]
-    pub async fn inbox_repair(&self) -> Result<Option<(&'static str, String)>, DurableError> {
-        let found = inspect_inbox(self.inbox_node()?).await?;
-        Ok(found.flaw.map(|flaw| (flaw, found.sql)))
-    }
-
     /// A page of the inbox's messages for a kind, with numbers above `after`. Begin with 0. The last page is empty.
     ///
     /// # Errors
@@ -68,6 +61,12 @@ impl Durables {
     fn inbox_node(&self) -> Result<&DurableLayer, DurableError> {
         self.open_node().and_then(|node| require_own_store(node).map(|()| node))
     }
+}
+
+/// The first flaw of the inbox's schema, and the SQL that mends all flaws.
+pub async fn inbox_repair(durables: &Durables) -> Result<Option<(&'static str, String)>, DurableError> {
+    let found = inspect_inbox(durables.inbox_node()?).await?;
+    Ok(found.flaw.map(|flaw| (flaw, found.sql)))
 }
 
 async fn inbox_page(

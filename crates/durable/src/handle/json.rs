@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_typed::layer::Position;
+use process_hub_typed::__private::layer::Position;
 use serde_json::Value;
 
 use super::Durables;

@@ -68,13 +68,13 @@ impl Durables {
         crate::log::info!(%hub, activity, ?limits, "an operator has changed the limits of an activity");
         Ok(())
     }
+}
 
-    /// The work that this node has done lately, or that waits here.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn workloads(&self) -> Vec<Workload> {
-        self.node()
-            .map(|node| node.state.work.workloads(node.now(), &node.state.host, &node.state.names))
-            .unwrap_or_default()
-    }
+/// The work that this node has done lately, or that waits here.
+#[must_use]
+pub fn workloads(durables: &Durables) -> Vec<Workload> {
+    durables
+        .node()
+        .map(|node| node.state.work.workloads(node.now(), &node.state.host, &node.state.names))
+        .unwrap_or_default()
 }

@@ -1,20 +1,20 @@
 //! The handles that programs use: additions to the hub's builder and to the hub, and the handle of one child.
 
 #[cfg(feature = "json")]
-mod bulk;
+pub(crate) mod bulk;
 mod calling;
-mod catalog;
+pub(crate) mod catalog;
 mod child_ref;
-mod erasing;
-mod inbox;
+pub(crate) mod erasing;
+pub(crate) mod inbox;
 #[cfg(feature = "json")]
 mod json;
-mod limits;
+pub(crate) mod limits;
 mod messages;
 mod prefixes;
 mod requests;
 mod searching;
-mod stored_keys;
+pub(crate) mod stored_keys;
 mod subscribing;
 
 use std::marker::PhantomData;
@@ -27,7 +27,7 @@ pub use erasing::{Erasure, ErasurePage};
 pub(crate) use inbox::erase_inbox;
 pub use limits::ActivityInfo;
 pub use messages::{MessageBacklog, SenderPage};
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{Hub, HubBuilder};
 pub use searching::Reindexed;
 pub(crate) use searching::newer_index;

@@ -9,17 +9,6 @@ use crate::store::Select;
 use crate::wire::CallKey;
 
 impl Durables {
-    /// Whether the child has stored `key` as the literal text of a header.
-    ///
-    /// # Errors
-    /// The same as for [`Durables::info`].
-    #[doc(hidden)]
-    pub async fn has_literal_key(&self, kind: &str, id: &str, key: &str) -> Result<bool, DurableError> {
-        let record = self.record(kind, id).await?.unwrap_or_default();
-        // A key with an origin is another key, which was stored under its parsed name.
-        Ok(matches!(self.find_key(kind, id, record, key).await?, Some(Seen::Done(_, None | Some((_, None))))))
-    }
-
     async fn find_key(&self, kind: &str, id: &str, record: Record, key: &str) -> Result<Option<Seen>, DurableError> {
         let Record { mut keys, rows, .. } = record;
         let (node, address) = self.address(kind, id)?;
@@ -35,4 +24,17 @@ impl Durables {
         keys.expire(node.terms().expiry_ms, 0);
         Ok(keys.find(&name))
     }
+}
+
+/// Whether the child has stored `key` as the literal text of a header.
+///
+/// # Errors
+/// The same as for [`Durables::info`].
+pub async fn has_literal_key(durables: &Durables, kind: &str, id: &str, key: &str) -> Result<bool, DurableError> {
+    let record = durables.record(kind, id).await?.unwrap_or_default();
+    // A key with an origin is another key, which was stored under its parsed name.
+    Ok(matches!(
+        durables.find_key(kind, id, record, key).await?,
+        Some(Seen::Done(_, None | Some((_, None))))
+    ))
 }

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_typed::layer::{Position, Task};
+use process_hub_typed::__private::ReplayStored;
+use process_hub_typed::__private::layer::{Position, Task};
 use process_hub_typed::{CallError, EventId, Runtime, Subscription};
 use serde::de::DeserializeOwned;
 

@@ -59,9 +59,9 @@ pub(crate) use health::{Health, PROBE_EVERY, STAND_IN_LEASE};
 pub(crate) use host::{Gauges, Host, Input};
 pub(crate) use paging::{Changes, Page};
 pub(crate) use permits::{Permit, PermitUsage, Runners};
+use process_hub_typed::__private::layer::Position;
 use process_hub_typed::ChildId;
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::Position;
 use smol_str::SmolStr;
 pub(crate) use vacating::Vacating;
 

@@ -8,8 +8,8 @@
 
 use std::fmt;
 
+use process_hub_typed::__private::layer;
 use process_hub_typed::core::hashing::stable_hash;
-use process_hub_typed::layer;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 

@@ -15,8 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer;
 use process_hub_typed::core::hashing::stable_hash;
-use process_hub_typed::layer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;

@@ -38,8 +38,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::Position;
 use process_hub_typed::ChildId;
-use process_hub_typed::layer::Position;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

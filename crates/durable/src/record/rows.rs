@@ -20,7 +20,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use process_hub_typed::layer::Position;
+use process_hub_typed::__private::layer::Position;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

@@ -12,7 +12,10 @@ fn numbered(number: u64, floor: u64) -> CallKey {
 
 /// A record with something in every field.
 fn whole() -> Record {
-    let state = State { version: 3, bytes: process_hub_typed::layer::encode(&("tea", 2), 99).unwrap() };
+    let state = State {
+        version: 3,
+        bytes: process_hub_typed::__private::layer::encode(&("tea", 2), 99).unwrap(),
+    };
     let mut record = Record { state: Some(state), ..Record::default() };
     record.keys.insert(&numbered(5, 4), Outcome::Reply("yes".into()), None, 9_000);
     record

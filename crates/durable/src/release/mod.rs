@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use litemap::LiteMap;
-use process_hub_typed::release::{EventPart, Part};
+use process_hub_typed::__private::release::{EventPart, Part, ReleaseParts};
 use process_hub_typed::{Child, Publisher};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

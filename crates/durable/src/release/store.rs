@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
+use process_hub_typed::__private::release::ReleaseParts;
 use process_hub_typed::ChildId;
 
 use super::versions::Versioned;

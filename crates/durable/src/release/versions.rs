@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub_typed::release::{Change, Fault, Finding, Problem, Versions, Way};
+use process_hub_typed::__private::release::{Change, Fault, Finding, Versions, Way, problem_at};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -99,7 +99,7 @@ impl Versions for Versioned {
             Ok(old) => old,
             Err(error) => {
                 let text = format!("the versions of `{place}`: {error}: let the last release write it again");
-                return vec![(Fault::Forward, Problem::new("the description", text))];
+                return vec![(Fault::Forward, problem_at("the description", text))];
             }
         };
 
@@ -107,12 +107,12 @@ impl Versions for Versioned {
             conversion(change, &old, self)
         } else if old.version > new.reads {
             let text = format!("this release refuses the stored version {}: never lower a version", old.version);
-            vec![(Fault::Forward, Problem::new(place, text))]
+            vec![(Fault::Forward, problem_at(place, text))]
         } else {
             change.unconverted(new.reads <= old.reads, &|bytes| self.read_recorded(old.version, bytes))
         };
 
-        let mut report = |place: &str, text| found.push((Fault::Forward, Problem::new(place, text)));
+        let mut report = |place: &str, text| found.push((Fault::Forward, problem_at(place, text)));
         compare_rows(place, &old, new, &mut report);
         compare_index(change, &old, self, &mut report);
         found
@@ -141,14 +141,14 @@ fn conversion(change: &Change<'_>, old: &Stored, part: &Versioned) -> Vec<Findin
         let text = format!(
             "{error}. The test invents its values: if the conversion needs real ones, pass them to `sample` in the last release, and record that release again"
         );
-        found.push((Fault::Forward, Problem::new(place, text)));
+        found.push((Fault::Forward, problem_at(place, text)));
     }
     for field in change.ignored(&|bytes| read(old.version, bytes)) {
         let text = format!(
             "this release would lose this field of version {}: read and convert it in `{migrate}`, or add `.retired({field:?})` to discard its stored values",
             old.version
         );
-        found.push((Fault::Forward, Problem::new(&field, text)));
+        found.push((Fault::Forward, problem_at(&field, text)));
     }
     let result = |version: u32, bytes: &[u8]| read(version, bytes).ok().map(|value| digest(&value));
     let converts = values
@@ -183,7 +183,7 @@ fn conversion(change: &Change<'_>, old: &Stored, part: &Versioned) -> Vec<Findin
             "the last release refuses version {}: {earlier}give up the rollback with `.one_way({place:?})`",
             new.version
         );
-        found.push((Fault::Changed, Problem::new(place, text)));
+        found.push((Fault::Changed, problem_at(place, text)));
     }
     found
 }

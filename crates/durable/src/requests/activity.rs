@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use process_hub_typed::__private::layer;
 use process_hub_typed::core::__private::causes::with_causes;
-use process_hub_typed::{ChildId, Hub, MissingResource, layer};
+use process_hub_typed::{ChildId, Hub, MissingResource};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;

@@ -8,7 +8,8 @@ mod limits;
 use std::fmt;
 
 use bytes::Bytes;
-use process_hub_typed::{CodecError, layer};
+use process_hub_typed::__private::layer;
+use process_hub_typed::CodecError;
 use serde::de::DeserializeOwned;
 
 pub use self::activity::{Activity, ActivityError, Attempt};

@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use process_hub_typed::layer;
+use process_hub_typed::__private::layer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;

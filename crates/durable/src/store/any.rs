@@ -4,8 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use process_hub_typed::__private::layer::Symptom;
 use process_hub_typed::ChildId;
-use process_hub_typed::layer::Symptom;
 
 use super::{
     Due, ListPage, Listing, Loaded, Profile, Read, RowStore, Scan, StateStore, StoreError, StoreId, Write, Written,

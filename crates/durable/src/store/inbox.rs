@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
 use litemap::LiteMap;
-use process_hub_typed::layer::Symptom;
+use process_hub_typed::__private::layer::Symptom;
 use serde::{Deserialize, Serialize};
 
 use super::{Key, StoreError};

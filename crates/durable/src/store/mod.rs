@@ -42,9 +42,9 @@ pub use index::{IndexPage, IndexRead, IndexStore};
 pub use memory::Memory;
 #[cfg(feature = "postgres")]
 pub use postgres::Postgres;
+use process_hub_typed::__private::layer::Symptom;
 use process_hub_typed::ChildId;
 use process_hub_typed::core::hashing::stable_hash;
-use process_hub_typed::layer::Symptom;
 pub use rows::{Entry, RowPage, RowRead, RowStore, RowWrite, Select};
 #[cfg(feature = "s3")]
 pub use s3::S3;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{Either, select};
+use process_hub_typed::__private::layer::{self, Callback, Scope};
 use process_hub_typed::Runtime;
-use process_hub_typed::layer::{self, Callback, Scope};
 
 use super::DurableLayer;
 use super::state::work::{Sort, WorkMeters};

@@ -6,9 +6,9 @@
 use std::mem::{Discriminant, discriminant};
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Symptom;
 use process_hub_typed::Runtime;
 use process_hub_typed::core::id::Member;
-use process_hub_typed::layer::Symptom;
 
 use super::{DurableLayer, State, keeper, one_each};
 use crate::machine::{Control, Controller, Input, Warning};

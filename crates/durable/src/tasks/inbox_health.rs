@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Symptom;
 use process_hub_typed::Runtime;
-use process_hub_typed::layer::Symptom;
 
 use super::DurableLayer;
 use super::inbox::may_have_inbox;

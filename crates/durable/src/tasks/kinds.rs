@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use process_hub_typed::layer::{self, Layer};
+use process_hub_typed::__private::layer::{self, Layer};
 use process_hub_typed::{CallError, ChildId, ChildSpec, CodecError, HubId, Runtime, SpecError, SpecExt};
 #[cfg(feature = "json")]
 use serde_json::Value;
@@ -216,7 +216,7 @@ impl<D: Durable> AnyKind for Typed<D> {
             signatures: &[layer::Signature],
         ) -> Result<Bytes, String> {
             let request = T::deserialize(json).map_err(|error| error.to_string())?;
-            crate::Distortion::of(&request).map_or(Ok(()), |distortion| Err(distortion.to_string()))?;
+            crate::rewrite::Distortion::of(&request).map_or(Ok(()), |distortion| Err(distortion.to_string()))?;
             layer::encode_request(&request, signatures, MAX_MESSAGE).map_err(|error| error.to_string())
         }
 

@@ -12,9 +12,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::core::Time;
 use process_hub_typed::core::spec::Labels;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::{Hub, Runtime};
 
 use super::keeper::label;

@@ -26,7 +26,7 @@ pub(crate) use keeper::{is_label_of, is_store_label};
 #[cfg(feature = "json")]
 pub(crate) use kinds::JsonRequest;
 pub(crate) use kinds::{AnyKind, Payload, SHORTEST_KEYS, Typed, read_state, run};
-use process_hub_typed::layer::{Callback, Layer, Scope, current_trace};
+use process_hub_typed::__private::layer::{Callback, Layer, Scope, current_trace};
 use process_hub_typed::{ChildId, IdError, Responder, Runtime};
 pub(crate) use reader::Reader;
 pub(crate) use setup::{Setup, is_name};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_typed::layer::Symptom;
+use process_hub_typed::__private::layer::Symptom;
 use process_hub_typed::{NodeId, Runtime};
 
 use super::keeper::label;

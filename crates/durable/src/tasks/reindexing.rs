@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::{Symptom, decode};
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::{Symptom, decode};
 use process_hub_typed::{ChildId, NodeId, Runtime};
 
 use super::DurableLayer;

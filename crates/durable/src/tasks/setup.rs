@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
+use process_hub_typed::__private::layer::{Extension, Layer, Task};
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::{Extension, Layer, Task};
 use process_hub_typed::{Distribution, NotReady, Redundancy, Runtime};
 
 use super::{AnyKind, DurableLayer, State, keeper, leaving};
@@ -70,12 +70,12 @@ impl Extension for Setup {
     }
 
     fn wind_down(&self, hub: &process_hub_typed::Hub) -> Option<(Box<dyn std::any::Any + Send + Sync>, Task<()>)> {
-        let stopping = Arc::new(crate::Stopping::begin(hub)?);
+        let stopping = Arc::new(crate::tasks::leaving::Stopping::begin(hub)?);
         Some((Box::new(stopping.clone()), Box::pin(async move { stopping.attempts_end().await })))
     }
 
     fn needed_deadline(&self, hub: &process_hub_typed::Hub) -> Option<(&'static str, std::time::Duration)> {
-        crate::Stopping::needed_deadline(hub)
+        crate::tasks::leaving::Stopping::needed_deadline(hub)
     }
 
     fn stay(self: Arc<Self>, layer: Layer) {

@@ -6,8 +6,8 @@ use std::marker::PhantomData;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::{Child, ChildError, ChildId, Context, IdError, Needs, Runtime, StopCause};
 use serde::{Deserialize, Serialize};
 use smol_str::format_smolstr;

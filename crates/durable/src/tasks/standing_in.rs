@@ -6,9 +6,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::{decode, encode};
 use process_hub_typed::core::Time;
 use process_hub_typed::core::config::limits;
-use process_hub_typed::layer::{decode, encode};
 use process_hub_typed::{ChildError, NodeId, Partition, Responder, Runtime};
 use smol_str::SmolStr;
 

@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use process_hub_durable::__private;
 use process_hub_durable::store::Postgres;
 use process_hub_durable::{DurableHub, StateStore};
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{Hub, NodeHandle, Runtime};
 
 use super::server::{Transaction, database, sql};
@@ -76,7 +77,7 @@ async fn after_a_copy_no_stranger_sends_and_messages_keep_their_order() {
 
         sql(&target, &format!("{} UPDATE process_hub_inbox SET retry_ms = 0", send("jam")));
         has(&hub, "c", &["tea", "jam"]).await;
-        assert_eq!(hub.durables().inbox_repair().await, Ok(None));
+        assert_eq!(__private::inbox_repair(&hub.durables(),).await, Ok(None));
         node.shutdown().await;
     }
 }

@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures_util::future::{BoxFuture, join_all, join4};
+use process_hub_durable::__private::simulation::without_audit;
 use process_hub_durable::StateStore;
 use process_hub_durable::prelude::*;
-use process_hub_durable::simulation::without_audit;
 use process_hub_durable::store::{
     Due, Listing, Loaded, Profile, Read, RowPage, RowRead, RowStore, RowWrite, Scan, Sqlite, StoreError, StoreId,
     Write, Written,

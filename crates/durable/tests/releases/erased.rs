@@ -6,7 +6,7 @@ use process_hub_durable::prelude::*;
 use process_hub_durable::release::{Release, Types};
 use process_hub_durable::store::Memory;
 use process_hub_durable::{ErrorKind, Map};
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{Hub, Runtime};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

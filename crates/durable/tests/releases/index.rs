@@ -2,7 +2,7 @@
 
 use process_hub_durable::prelude::*;
 use process_hub_durable::{ErrorKind, Index, Search, StateStore};
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{Hub, NodeHandle, Runtime};
 use serde::{Deserialize, Serialize};
 

@@ -171,7 +171,7 @@ async fn a_hurried_leave_does_not_wait_for_attempts() {
     let office = Office::open(&dir).await;
     office.begin("slow fine").await;
 
-    let layer = process_hub_typed::layer::Layer::of(&office.hub);
+    let layer = process_hub_typed::__private::layer::Layer::of(&office.hub);
     let meanwhile = async {
         office
             .hub

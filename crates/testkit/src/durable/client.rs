@@ -5,7 +5,8 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use process_hub_durable::{Durable, DurableError, DurableHub, DurableRef, ErrorKind, MessageTo, QueryTo, simulation};
+use process_hub_durable::__private::simulation;
+use process_hub_durable::{Durable, DurableError, DurableHub, DurableRef, ErrorKind, MessageTo, QueryTo};
 use process_hub_typed::{ChildId, Runtime};
 use rand::RngExt;
 

@@ -7,9 +7,9 @@ use std::sync::Mutex;
 use std::task::Poll;
 use std::time::Duration;
 
+use process_hub_durable::__private::commands;
+use process_hub_durable::__private::simulation::{key, receiver_of};
 use process_hub_durable::DurableHub;
-use process_hub_durable::backup::commands;
-use process_hub_durable::simulation::{key, receiver_of};
 use process_hub_durable::store::Memory;
 use process_hub_typed::{ChildError, ChildId};
 use rand::RngExt;

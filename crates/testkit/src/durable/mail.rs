@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use process_hub_durable::simulation::{Applied, CallName, Cause, InboxTable};
+use process_hub_durable::__private::simulation::{Applied, CallName, Cause, InboxTable};
 use process_hub_durable::store::Key;
 
 use super::oracle::named;

@@ -16,7 +16,7 @@ mod unnoticed;
 
 use std::sync::Arc;
 
-use process_hub_durable::simulation::{Sizes, observe, unanswered};
+use process_hub_durable::__private::simulation::{Sizes, observe, unanswered};
 use process_hub_typed::{HubBuilder, Runtime};
 
 use self::store::Connection;

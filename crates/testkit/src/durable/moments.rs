@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_durable::simulation::{Content, Tables, key};
+use process_hub_durable::__private::simulation::{Content, Tables, key};
 use process_hub_durable::store::Key;
 
 use super::oracle::named;

@@ -4,9 +4,9 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::select;
-use process_hub_durable::backup::commands::{Children, Held, Mover, Pulled, RENEW_EVERY, Session, Tally};
+use process_hub_durable::__private::commands::{Children, Held, Mover, Pulled, RENEW_EVERY, Session, Tally};
+use process_hub_durable::__private::simulation::{Tables, open_archive};
 use process_hub_durable::backup::{Archive, Maintenance, Pause};
-use process_hub_durable::simulation::{Tables, open_archive};
 use process_hub_durable::store::{Memory, StateStore};
 use process_hub_durable::{DurableError, Durables};
 use process_hub_typed::Runtime;

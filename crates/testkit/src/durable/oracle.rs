@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use process_hub_durable::simulation::{
+use process_hub_durable::__private::simulation::{
     Applied, Asked, CallName, Cause, Ended, Order, RowTable, inspect, inspect_with_rows,
 };
 use process_hub_durable::store::{Key, Row, Version, Write};
@@ -209,7 +209,7 @@ impl Oracle {
                 Order::Send { kind, id, message } => {
                     let hub = key.space.rsplit_once('/').map_or("", |(hub, _)| hub);
                     self.children
-                        .entry(process_hub_durable::simulation::key(hub, &kind, id))
+                        .entry(process_hub_durable::__private::simulation::key(hub, &kind, id))
                         .or_default()
                         .expected
                         .push(message);

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use process_hub_durable::simulation::{Applied, Order};
+use process_hub_durable::__private::simulation::{Applied, Order};
 
 use crate::store_faults::Outage;
 

@@ -1,6 +1,6 @@
 //! Notes the alarms and results that a stored turn has made possible, or has handled.
 
-use process_hub_durable::simulation::{Applied, Cause, Order, Pending};
+use process_hub_durable::__private::simulation::{Applied, Cause, Order, Pending};
 
 use super::story::request;
 use crate::paths::PathCoverage;

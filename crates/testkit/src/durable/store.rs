@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use process_hub_durable::__private::simulation::{Applied, Asked, Ended, Observer, Tables, epoch};
 use process_hub_durable::ActivityError;
-use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, Tables, epoch};
 use process_hub_durable::store::{
     AnyStore, Due, InboxStore, IndexPage, IndexRead, IndexStore, Key, Listing, Loaded, Profile, Read, RowPage, RowRead,
     RowStore, RowWrite, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,

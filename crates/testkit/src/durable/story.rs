@@ -1,6 +1,6 @@
 //! The turns of durable children in words, for a failure's report.
 
-use process_hub_durable::simulation::{Applied, Cause, Order, Pending};
+use process_hub_durable::__private::simulation::{Applied, Cause, Order, Pending};
 
 use crate::log::format_encoded;
 

@@ -1,8 +1,8 @@
 //! Shows the checks on durable children failing, on forged histories.
 
 use bytes::Bytes;
+use process_hub_durable::__private::simulation::{Applied, Asked, CallName, Cause, Ended, Order, Tables, key, removal};
 use process_hub_durable::InboxMessage;
-use process_hub_durable::simulation::{Applied, Asked, CallName, Cause, Ended, Order, Tables, key, removal};
 use process_hub_durable::store::{Key, Version};
 
 use super::mail::Mail;

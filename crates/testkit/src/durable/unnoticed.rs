@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub_durable::simulation::{Applied, Cause, Order, Pending, RequestId};
+use process_hub_durable::__private::simulation::{Applied, Cause, Order, Pending, RequestId};
 use process_hub_durable::store::Key;
 
 use super::oracle::named;

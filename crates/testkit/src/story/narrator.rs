@@ -6,9 +6,9 @@ use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::{Outgoing, Topic};
 use process_hub_typed::core::Node;
 use process_hub_typed::core::driver::{CallKey, ChildEvent, DropCause, Effect, Effects, ExitReason, Input, StateUse};
-use process_hub_typed::layer::{Outgoing, Topic};
 use process_hub_typed::{ChildId, ChildSpec, HubId, StopReason};
 
 use super::LineKind;

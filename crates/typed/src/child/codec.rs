@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use process_hub_codec as codec;
-use process_hub_codec::parameters::{self, Decoded, Signature};
+use process_hub_codec::__private::parameters::{self, Decoded, Signature};
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -175,7 +175,7 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 
 /// Like [`decode`], but a value that is a large [`Bytes`] shares the memory of `bytes`.
 pub(crate) fn decode_shared<T: DeserializeOwned + 'static>(bytes: &Bytes) -> Result<T, CodecError> {
-    codec::decode_shared(bytes).map_err(from_codec)
+    codec::__private::decode_shared(bytes).map_err(from_codec)
 }
 
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.
@@ -193,14 +193,14 @@ pub(crate) fn encode_named<T: Serialize + ?Sized>(value: &T, limit: usize) -> Re
 
 /// Decodes a value that may be as large as a state.
 pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
-    codec::decode_large(bytes).map_err(from_codec)
+    codec::__private::decode_large(bytes).map_err(from_codec)
 }
 
 /// Decodes a child's state, and names the fields that `T` has ignored.
 pub(crate) fn decode_state_with_ignored<T: DeserializeOwned>(
     bytes: &[u8],
-) -> Result<(T, codec::IgnoredFields), CodecError> {
-    codec::decode_large_with_ignored(bytes).map_err(from_codec)
+) -> Result<(T, codec::__private::IgnoredFields), CodecError> {
+    codec::__private::decode_large_with_ignored(bytes).map_err(from_codec)
 }
 
 /// Fails if a state of `len` bytes is too large to be handed over.

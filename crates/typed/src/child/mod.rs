@@ -22,7 +22,7 @@ use std::pin::Pin;
 use std::task::{self, Poll};
 use std::time::Duration;
 
-use process_hub_codec::parameters::Signature;
+use process_hub_codec::__private::parameters::Signature;
 use process_hub_core::__private::causes::with_causes;
 use process_hub_core::driver::StopReason;
 use process_hub_core::id::ChildId;

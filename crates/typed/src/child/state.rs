@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use process_hub_codec::fields::Difference;
+use process_hub_codec::__private::fields::Difference;
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

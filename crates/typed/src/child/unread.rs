@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub_codec::fields::{self, Difference};
-use process_hub_codec::parameters::Decoded;
+use process_hub_codec::__private::fields::{self, Difference};
+use process_hub_codec::__private::parameters::Decoded;
 use process_hub_core::id::ChildId;
 
 use crate::child::context::Context;

@@ -22,10 +22,10 @@ use crate::instance::current::CurrentInstance;
 use crate::instance::direct::message::{Answer, Call, Cast};
 use crate::instance::direct::{Ticket, Unrouted, watchdog};
 use crate::instance::mailbox::{Mailbox, PushedCall, PushedCast};
-use crate::instance::yield_now;
 use crate::observe::spans::current_trace;
 use crate::observe::witness::{Outgoing, Witness};
 use crate::runtime::BoxFuture;
+use crate::runtime::wait::yield_now;
 use crate::shared::error::{CallError, Closed};
 use crate::shared::{Command, Hub, await_answer};
 

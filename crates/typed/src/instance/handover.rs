@@ -14,8 +14,9 @@ use crate::child::unread;
 use crate::child::{Child, ChildError};
 use crate::instance::belongings::Inheritance;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
-use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving, yield_now};
+use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving};
 use crate::observe::witness::Narrator;
+use crate::runtime::wait::yield_now;
 
 /// Delays a handover until the child has sent its deferred replies, and has handled the results of its tasks. Returns
 /// `freeze` if there is no need to wait.

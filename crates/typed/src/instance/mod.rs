@@ -89,6 +89,7 @@ use crate::instance::direct::message::{Call, Cast};
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
 use crate::instance::reply::Caller;
 use crate::observe::spans::Callback;
+use crate::runtime::wait::yield_now;
 use crate::shared::{Hub, Report};
 
 /// Everything needed to run an instance.
@@ -719,20 +720,4 @@ fn panic_text(panic: &(dyn Any + Send)) -> SmolStr {
         .copied()
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     truncated(&format!("panicked: {}", text.unwrap_or("(no text)")))
-}
-
-/// Lets other tasks of the runtime run. When a child's report wakes the driver, the runtime may schedule the driver
-/// next on this thread, where no other thread can steal it. Without a yield, the driver would stall for as long as the
-/// child keeps running.
-pub(crate) async fn yield_now() {
-    let mut yielded = false;
-    poll_fn(|cx: &mut task::Context<'_>| {
-        if yielded {
-            return Poll::Ready(());
-        }
-        yielded = true;
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }

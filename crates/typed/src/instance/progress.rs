@@ -23,7 +23,6 @@ const OBSERVED: u32 = 2;
 static COARSE_CLOCK: AtomicU32 = AtomicU32::new(0);
 
 /// Advances the clock that finds blocking callbacks. Call this from a thread that runs no tasks.
-#[doc(hidden)]
 pub fn advance_coarse_clock(seconds: u32) {
     COARSE_CLOCK.fetch_max(seconds, Relaxed);
 }

@@ -75,9 +75,8 @@ impl<C: Child> Context<C> {
     }
 
     /// Like [`Context::spawn_cancellable`], for a task that is meant to end with its instance. A move neither waits for
-    /// the task nor reports it. Only for the crates of this project.
-    #[doc(hidden)]
-    pub fn spawn_helper<T: Send + 'static>(
+    /// the task nor reports it.
+    pub(crate) fn spawn_helper<T: Send + 'static>(
         &mut self,
         work: impl Future<Output = T> + Send + 'static,
         then: impl FnOnce(&mut C, T, &mut Self) + Send + 'static,

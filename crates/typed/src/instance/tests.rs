@@ -262,7 +262,7 @@ async fn killed_callbacks_are_not_polled_again() {
     let callback = async {
         steps += 1;
         mailbox.kill();
-        super::yield_now().await;
+        crate::runtime::wait::yield_now().await;
         steps += 1;
     };
 

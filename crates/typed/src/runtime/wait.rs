@@ -70,3 +70,19 @@ pub(crate) async fn write_all<R: Runtime, W: AsyncWrite + Unpin>(
     })
     .await
 }
+
+/// Lets other tasks of the runtime run. When a child's report wakes the driver, the runtime may schedule the driver
+/// next on this thread, where no other thread can steal it. Without a yield, the driver would stall for as long as the
+/// child keeps running.
+pub(crate) async fn yield_now() {
+    let mut yielded = false;
+    poll_fn(|cx| {
+        if yielded {
+            return Poll::Ready(());
+        }
+        yielded = true;
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}

@@ -90,7 +90,7 @@ pub enum OpenHubError {
     /// The node runs a hub of that name already.
     #[error("this node runs a hub `{0}` already: use that one, or choose another name")]
     AlreadyOpen(HubId),
-    /// An [extension](crate::layer::Extension) of the hub cannot work as it is configured.
+    /// An extension of the hub, such as its durable children, cannot work as it is configured.
     #[error("{0}")]
     Extension(String),
     /// The node was shut down.

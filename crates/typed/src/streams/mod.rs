@@ -27,7 +27,7 @@ mod publish;
 mod replay;
 mod reply;
 mod ring;
-mod subscription;
+pub(crate) mod subscription;
 #[cfg(test)]
 mod tests;
 mod wire;

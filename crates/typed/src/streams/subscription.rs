@@ -140,23 +140,6 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
         self.position.map(EventId::at)
     }
 
-    /// Makes the subscription continue after the event `after`, or else after `head`, the child's latest position.
-    /// `read` gets a position. It returns the first stored events that follow it without a hole, with the position
-    /// before them, or no events and the latest position. It returns `None` only once the hub has ended.
-    #[doc(hidden)]
-    pub fn replaying(
-        mut self,
-        head: Position,
-        after: Option<EventId>,
-        read: impl Fn(Position) -> Stored + Send + 'static,
-    ) -> Self {
-        let position = after.map_or(head, |after| after.position(head));
-        let replaying = Replaying { replay: Replay::new(position, head), read: Box::new(read), reading: None };
-        self.position = Some(position);
-        self.replaying = Some(Box::new(Mutex::new(replaying)));
-        self
-    }
-
     fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Option<Update<E>>> {
         let (chunk, index) = loop {
             if let Some(current) = self.current.take() {
@@ -213,6 +196,34 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
             let error = error.to_string();
             crate::log::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
         }
+    }
+}
+
+/// Lets a crate that stores events replay them to a [`Subscription`].
+pub trait ReplayStored {
+    /// Makes the subscription continue after the event `after`, or else after `head`, the child's latest position.
+    /// `read` gets a position. It returns the first stored events that follow it without a hole, with the position
+    /// before them, or no events and the latest position. It returns `None` only once the hub has ended.
+    fn replaying(
+        self,
+        head: Position,
+        after: Option<EventId>,
+        read: impl Fn(Position) -> Stored + Send + 'static,
+    ) -> Self;
+}
+
+impl<E: DeserializeOwned + Send + Sync + 'static> ReplayStored for Subscription<E> {
+    fn replaying(
+        mut self,
+        head: Position,
+        after: Option<EventId>,
+        read: impl Fn(Position) -> Stored + Send + 'static,
+    ) -> Self {
+        let position = after.map_or(head, |after| after.position(head));
+        let replaying = Replaying { replay: Replay::new(position, head), read: Box::new(read), reading: None };
+        self.position = Some(position);
+        self.replaying = Some(Box::new(Mutex::new(replaying)));
+        self
     }
 }
 

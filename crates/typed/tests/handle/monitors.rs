@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt};
+use process_hub_typed::__private::layer;
 use process_hub_typed::core::hook::HookEvent;
 use process_hub_typed::prelude::*;
-use process_hub_typed::{ChildAddress, EndReason, HubEvent, MonitorError, layer};
+use process_hub_typed::{ChildAddress, EndReason, HubEvent, MonitorError};
 use tokio::time::sleep;
 
 use crate::support::{Ask, Counter, Network, cluster, cluster_with, config, id};

@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_typed::layer::Layer;
-use process_hub_typed::leaving::{SignalLeaveError, leave_without_signals};
+use process_hub_typed::__private::layer::Layer;
+use process_hub_typed::__private::leaving::leave_without_signals;
+use process_hub_typed::leaving::SignalLeaveError;
 use process_hub_typed::prelude::*;
 use process_hub_typed::{LeaveAccount, NodeHandle, Runtime};
 use serde::{Deserialize, Serialize};

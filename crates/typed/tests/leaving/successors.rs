@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::core::config::{HubConfig, Migration};
 use process_hub_typed::core::status::NotTaking;
 use process_hub_typed::core::steering::Obstacle;
 use process_hub_typed::core::strategy::Migrate;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::{ChildSpec, Hub, LeaveError, LeaveHubError, NodeHandle, SpecExt};
 
 use crate::support::{Counter, Network, cluster, cluster_with, config, hub_with, id, log, node, until};

@@ -286,7 +286,7 @@ impl Pair {
 }
 
 fn findings(hub: &Hub) -> Vec<String> {
-    let layer = process_hub_typed::layer::Layer::of(hub);
+    let layer = process_hub_typed::__private::layer::Layer::of(hub);
     layer
         .vitals()
         .symptoms(process_hub_typed::Runtime::now(&layer))

@@ -4,8 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use process_hub_typed::__private::leaving::leave_without_signals;
 use process_hub_typed::core::hashing::{Ring, stable_hash};
-use process_hub_typed::leaving::{SignalLeaveError, leave_without_signals};
+use process_hub_typed::leaving::SignalLeaveError;
 use process_hub_typed::prelude::*;
 use process_hub_typed::{EndReason, NodeHandle, NotReady, ServeCause};
 use serde::{Deserialize, Serialize};

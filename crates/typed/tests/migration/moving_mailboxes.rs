@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use process_hub_typed::layer::Layer;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::prelude::*;
 use process_hub_typed::{NodeHandle, Runtime, ServeCause};
 use serde::{Deserialize, Serialize};

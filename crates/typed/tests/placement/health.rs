@@ -1,8 +1,8 @@
 //! Kinds whose placement heeds health.
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::NodeHandle;
 use process_hub_typed::core::steering::Rule;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::prelude::*;
 
 use crate::support::{Ask, Counter, Network, Slow, TestRuntime, config, id, options, until};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use process_hub_typed::__private::leaving::leave_without_signals;
 use process_hub_typed::core::config::{HubConfig, Migration};
 use process_hub_typed::core::spec::Restart;
-use process_hub_typed::leaving::leave_without_signals;
 use process_hub_typed::{Child, ChildError, ChildSpec, Context, Hub, NodeHandle, NotReady, ServeCause, SpecExt, State};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};

@@ -1,7 +1,7 @@
 //! A successor refuses a state with a renamed field, and reports the other fields that it drops.
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Runtime;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::prelude::*;
 use process_hub_typed::testing::TestChild;
 use serde::{Deserialize, Serialize};

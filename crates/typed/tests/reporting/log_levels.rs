@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::core::config::{HubConfig, Partition};
 use process_hub_typed::core::id::Addr;
 use process_hub_typed::core::spec::ChildSpec;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::{Hub, Listener, NodeHandle, Runtime, SpecExt, Transport};
 use tokio::time::sleep;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
-use process_hub_typed::layer::current_trace;
+use process_hub_typed::__private::layer::current_trace;
 use process_hub_typed::opentelemetry::trace::TracerProvider;
 use process_hub_typed::prelude::*;
 use process_hub_typed::tracing_opentelemetry;

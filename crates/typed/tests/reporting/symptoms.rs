@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::core::hook::HookKind;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::{Child, ChildError, ChildSpec, Context, HookHandler, Hub, Runtime, SpecExt, StopCause};
 use tokio::time::sleep;
 

@@ -1,8 +1,8 @@
 //! The shop writes the same values as its first release, whose kinds were written by hand.
 
+use process_hub::__private::layer::encode;
 use process_hub::durable::Failure;
 use process_hub::durable::release::{Release, Types};
-use process_hub::layer::encode;
 use process_hub::prelude::*;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -18,8 +18,11 @@ use std::panic::resume_unwind;
 use std::thread;
 use std::time::Duration;
 
+use process_hub_typed::__private::leaving::{
+    close_service, counted_signal, error_of_ended, fail_probes, leave_now, time_for_duplicates, urgent_signal,
+};
 use process_hub_typed::NodeHandle;
-use process_hub_typed::leaving::{SignalLeaveError, Signals, close_service, fail_probes};
+use process_hub_typed::leaving::{SignalLeaveError, Signals};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Level;
 use tracing::subscriber::NoSubscriber;
@@ -88,7 +91,7 @@ impl NodeBuilder {
         let (outcome, time_for_duplicates) = match self.start_for_run().await {
             Ok((node, times)) => {
                 let outcome = run_until_left(node.clone(), service, &mut signals, times).await;
-                (outcome, signals.time_for_duplicates(&node))
+                (outcome, time_for_duplicates(&signals, &node))
             }
             Err(error) => (Ok(Err(error.into())), Duration::ZERO),
         };
@@ -120,8 +123,8 @@ async fn run_until_left<E: From<SignalLeaveError>>(
     let served = service.end();
 
     let left = match stop {
-        Some(Stop { why, grace_used }) => signals.leave_now(&node, why, times.timeout, grace_used).await,
-        None => Err(SignalLeaveError::of_ended(&node)),
+        Some(Stop { why, grace_used }) => leave_now(signals, &node, why, times.timeout, grace_used).await,
+        None => Err(error_of_ended(&node)),
     };
     served.map(|served| served.and(left.map_err(E::from)))
 }
@@ -140,13 +143,13 @@ async fn serve<E>(
     times: StopTimes,
 ) -> Stop {
     // A node that was stopped while it started must not join its hubs, and no balancer knows it.
-    if let Ok(why) = timeout(Duration::ZERO, signals.counted(node)).await {
+    if let Ok(why) = timeout(Duration::ZERO, counted_signal(signals, node)).await {
         return Stop { why, grace_used: Duration::ZERO };
     }
 
     let why = tokio::select! {
         biased;
-        signal = signals.counted(node) => signal,
+        signal = counted_signal(signals, node) => signal,
         cause = service.ended() => cause,
     };
 
@@ -186,7 +189,7 @@ async fn await_balancers<E>(
     };
     tokio::select! {
         biased;
-        why = signals.urgent(node) => {
+        why = urgent_signal(signals, node) => {
             crate::log::warn!(why, "the service is dropped at a second signal, so requests may fail");
             Err(Hurried)
         }
@@ -209,7 +212,7 @@ async fn await_open_requests<E>(
     let cause = tokio::select! {
         biased;
         _ = service.ended() => return,
-        _ = signals.urgent(node) => "a second signal has arrived",
+        _ = urgent_signal(signals, node) => "a second signal has arrived",
         () = sleep(grace) => "it has not returned within its `service_grace`; end the server and its endless responses at `node.stop_signal()`",
     };
     crate::log::warn!(?grace, "the service is dropped, and its open requests may be cut off: {cause}");

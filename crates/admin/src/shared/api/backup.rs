@@ -1,6 +1,7 @@
 //! The JSON of the routes for backups and maintenance. Digests are text, because some JSON parsers would round them.
 
-use process_hub_durable::backup::{Maintenance, OperatorSettings, VersionPage};
+use process_hub_durable::__private::OperatorSettings;
+use process_hub_durable::backup::{Maintenance, VersionPage};
 use serde::{Deserialize, Serialize};
 
 use super::ErrorRow;

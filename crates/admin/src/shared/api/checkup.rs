@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
-use process_hub_typed::layer::Symptom;
+use process_hub_typed::__private::layer::Symptom;
 use serde::{Deserialize, Serialize};
 
 use super::backup::Reason;

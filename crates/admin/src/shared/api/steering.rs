@@ -178,7 +178,7 @@ pub struct ExplanationRow {
     pub copies: Vec<CopyRow>,
     /// The running callback and the mailbox of each instance, by node.
     #[serde(default)]
-    pub instances: BTreeMap<String, process_hub_typed::layer::InstanceCheckup>,
+    pub instances: BTreeMap<String, process_hub_typed::__private::layer::InstanceCheckup>,
     /// The nodes that were asked for their instance in vain.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unchecked: Vec<String>,

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::Position;
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::Position;
 use smol_str::SmolStr;
 
 use super::inbox::Taken;

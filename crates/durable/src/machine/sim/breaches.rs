@@ -1,7 +1,7 @@
 //! Shows each oracle failing, on a forged history or under a fault of which the oracle is not informed.
 
 use bytes::Bytes;
-use process_hub_typed::layer::Position;
+use process_hub_typed::__private::layer::Position;
 use rand::RngExt;
 
 use super::activities::POLICIES;

@@ -23,7 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_typed::layer::Position;
+use process_hub_typed::__private::layer::Position;
 
 use self::requests::Request;
 use super::callbacks::{Data, Script, Stamp, stamp};

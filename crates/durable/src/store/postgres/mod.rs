@@ -26,8 +26,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use process_hub_typed::__private::layer::Symptom;
 use process_hub_typed::ChildId;
-use process_hub_typed::layer::Symptom;
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 

@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use process_hub_typed::layer::Symptom;
+use process_hub_typed::__private::layer::Symptom;
 use tokio::time::timeout;
 
 use super::errors::Failure;

@@ -4,9 +4,9 @@ use std::ops::Deref;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Runtime;
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::Layer;
 
 use super::rare::Rare;
 use crate::error::DurableError;

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 
 use litemap::LiteMap;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Runtime;
+use process_hub_typed::core::Time;
 use process_hub_typed::core::Time;
 use process_hub_typed::core::hashing::stable_hash;
 use process_hub_typed::core::status::{MemberInfo, MemberState};
-use process_hub_typed::layer::Layer;
 use tokio::sync::Notify;
 
 use crate::locks::lock;

@@ -14,8 +14,8 @@ pub(super) mod work;
 
 use std::sync::{Arc, Mutex, OnceLock};
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Runtime;
-use process_hub_typed::layer::Layer;
 
 use self::condition::Condition;
 use self::leaves::Leaves;

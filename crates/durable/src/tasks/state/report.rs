@@ -6,8 +6,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::{Layer, Meter, Symptom, Vitals};
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::{Layer, Meter, Symptom, Vitals};
 use process_hub_typed::{HubId, Runtime, Trouble};
 
 use crate::error::{DurableError, ErrorKind};

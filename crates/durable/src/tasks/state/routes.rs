@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use process_hub_typed::__private::layer::{Layer, decode, encode};
 use process_hub_typed::core::config::limits;
-use process_hub_typed::layer::{Layer, decode, encode};
 use process_hub_typed::{CallError, CallRefusal, ChildId, IdError, NodeId};
 use tokio::sync::Notify;
 

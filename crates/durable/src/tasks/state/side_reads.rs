@@ -4,8 +4,8 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Runtime;
-use process_hub_typed::layer::Layer;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use super::Storage;

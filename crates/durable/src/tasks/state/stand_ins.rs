@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use litemap::LiteMap;
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::core::Time;
 use process_hub_typed::core::spec::Labels;
 use process_hub_typed::core::steering::NodeSteering;
-use process_hub_typed::layer::Layer;
 use process_hub_typed::{ChildId, NodeId, Runtime};
 
 use super::{Condition, Leaves, Routes};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Runtime;
-use process_hub_typed::layer::Layer;
 
 use crate::machine::{Config, Control, Controller};
 use crate::record::decode_value;

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use litemap::LiteMap;
+use process_hub_typed::__private::layer::{Layer, Meter, Traffic, Vitals};
 use process_hub_typed::Runtime;
 use process_hub_typed::core::Time;
-use process_hub_typed::layer::{Layer, Meter, Traffic, Vitals};
 use serde::{Deserialize, Serialize};
 
 #[cfg(feature = "metrics")]
@@ -21,7 +21,6 @@ use crate::record::millis;
 const NOTABLE: Duration = Duration::from_secs(1);
 
 /// One sort of a kind's work on one node. Only for the admin API.
-#[doc(hidden)]
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Workload {

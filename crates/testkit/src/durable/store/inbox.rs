@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use process_hub_durable::simulation::{self, First, InboxChange, InboxRead};
+use process_hub_durable::__private::simulation::{self, First, InboxChange, InboxRead};
 use process_hub_durable::store::{InboxStore, StoreError};
 use process_hub_durable::{Durable, InboxBacklog, InboxMessage, Outgoing};
-use process_hub_typed::{ChildId, layer};
+use process_hub_typed::__private::layer;
+use process_hub_typed::ChildId;
 use rand::RngExt;
 
 use super::{Connection, State};

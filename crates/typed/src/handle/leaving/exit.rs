@@ -10,11 +10,17 @@ use process_hub_core::__private::leave::exit::{Action, Event, Exit, Terms};
 use process_hub_core::__private::leave::time_to_wait;
 use process_hub_core::status::Stayed;
 
-use super::{Options, SignalLeaveError, StopRequests, names};
+use super::{OneRequest, Options, SignalLeaveError, StopRequests, error_of_ended, names};
 use crate::layer::{Extension, Layer};
 use crate::runtime::BoxFuture;
 use crate::runtime::wait::unless;
 use crate::{Hub, HubId, LeaveError, NodeHandle};
+
+/// Leaves now, as `leave_on_signal` with this timeout does after one signal. Only for simulations.
+pub async fn leave_without_signals(node: &NodeHandle, timeout: Duration) -> Result<(), SignalLeaveError> {
+    let options = Options { timeout, has_custom_timeout: true, ..Options::new(node) };
+    run_until_left(options, OneRequest, Box::pin(pending())).await
+}
 
 /// The preparations that a leave has made, and can take back.
 struct Preparations<'a> {
@@ -36,7 +42,7 @@ pub(super) async fn run_until_left(
     match unless(unless(&mut forced, signals.next(node)), node.closed()).await {
         Err(Ok(signal)) => leave(&options, signal, &mut signals, Some(forced)).await,
         Err(Err(reason)) => leave(&options, reason, &mut signals, None).await,
-        Ok(()) => Err(SignalLeaveError::of_ended(node)),
+        Ok(()) => Err(error_of_ended(node)),
     }
 }
 
@@ -204,7 +210,7 @@ fn conclude(node: &NodeHandle, ended_quorums: &[HubId]) -> Result<(), SignalLeav
     // Only an account proves that nothing was lost.
     let Some(account) = node.leave_account() else {
         crate::log::error!("the node has ended before its leave was over");
-        return Err(SignalLeaveError::of_ended(node));
+        return Err(error_of_ended(node));
     };
 
     if !ended_quorums.is_empty() {

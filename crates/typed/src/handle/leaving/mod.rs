@@ -1,9 +1,9 @@
 //! Leaving the cluster when the process is asked to stop. Programs get these items from `process_hub::tcp`.
 
-mod exit;
-mod service;
+pub(crate) mod exit;
+pub(crate) mod service;
 #[cfg(feature = "signals")]
-mod signals;
+pub(crate) mod signals;
 
 #[cfg(feature = "signals")]
 use std::fmt;
@@ -13,7 +13,6 @@ use std::time::Duration;
 #[cfg(feature = "signals")]
 use crate::runtime::BoxFuture;
 use crate::{HubId, NodeFailure, NodeHandle};
-pub use service::{close_service, fail_probes};
 #[cfg(feature = "signals")]
 pub use signals::Signals;
 
@@ -55,13 +54,6 @@ pub fn leave_on_signal(node: &NodeHandle) -> LeaveOnSignal {
     Signals::new().leave(node)
 }
 
-/// Leaves now, as `leave_on_signal` with this timeout does after one signal. Only for simulations.
-#[doc(hidden)]
-pub async fn leave_without_signals(node: &NodeHandle, timeout: Duration) -> Result<(), SignalLeaveError> {
-    let options = Options { timeout, has_custom_timeout: true, ..Options::new(node) };
-    exit::run_until_left(options, OneRequest, Box::pin(std::future::pending())).await
-}
-
 /// The requests to stop the process. Each future returns the name of its request.
 trait StopRequests: Send {
     fn next(&mut self, node: &NodeHandle) -> impl Future<Output = &'static str> + Send;
@@ -85,11 +77,11 @@ impl StopRequests for OneRequest {
 #[cfg(feature = "signals")]
 impl StopRequests for Signals {
     async fn next(&mut self, node: &NodeHandle) -> &'static str {
-        Signals::counted(self, node).await
+        signals::counted_signal(self, node).await
     }
 
     async fn urgent(&mut self, node: &NodeHandle) -> &'static str {
-        Signals::urgent(self, node).await
+        signals::urgent_signal(self, node).await
     }
 }
 
@@ -163,13 +155,10 @@ pub enum SignalLeaveError {
 
 process_hub_core::debug_as_sentence!(SignalLeaveError);
 
-impl SignalLeaveError {
-    /// The error for a node that has ended without this leave. Only for `process-hub-tcp`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn of_ended(node: &NodeHandle) -> Self {
-        node.failure().map_or(Self::Closed, Self::Failed)
-    }
+/// The error for a node that has ended without this leave. Only for `process-hub-tcp`.
+#[must_use]
+pub fn error_of_ended(node: &NodeHandle) -> SignalLeaveError {
+    node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)
 }
 
 fn names(hubs: &[HubId]) -> String {
@@ -187,27 +176,27 @@ impl Signals {
             forced: Box::pin(std::future::pending()),
         }
     }
+}
 
-    /// Leaves for the reason `why`, without waiting for a first signal. `spent` counts towards a `timeout` that is given.
-    /// Only for `process-hub-tcp`.
-    #[doc(hidden)]
-    pub async fn leave_now(
-        &mut self,
-        node: &NodeHandle,
-        why: &'static str,
-        timeout: Option<Duration>,
-        spent: Duration,
-    ) -> Result<(), SignalLeaveError> {
-        let mut options = Options::new(node);
-        if let Some(timeout) = timeout {
-            options.timeout = timeout;
-            options.has_custom_timeout = true;
-            options.spent = spent;
-        }
-
-        exit::log_needed_time(&options);
-        exit::leave(&options, why, self, Some(Box::pin(std::future::pending()))).await
+/// Leaves for the reason `why`, without waiting for a first signal. `spent` counts towards a `timeout` that is given.
+/// Only for `process-hub-tcp`.
+#[cfg(feature = "signals")]
+pub async fn leave_now(
+    signals: &mut Signals,
+    node: &NodeHandle,
+    why: &'static str,
+    timeout: Option<Duration>,
+    spent: Duration,
+) -> Result<(), SignalLeaveError> {
+    let mut options = Options::new(node);
+    if let Some(timeout) = timeout {
+        options.timeout = timeout;
+        options.has_custom_timeout = true;
+        options.spent = spent;
     }
+
+    exit::log_needed_time(&options);
+    exit::leave(&options, why, signals, Some(Box::pin(std::future::pending()))).await
 }
 
 #[cfg(feature = "signals")]
@@ -246,10 +235,18 @@ impl LeaveOnSignal {
         self.forced = Box::pin(reason);
         self
     }
+}
 
-    /// Makes the log name the flag that sets the timeout. Only for `process-hub-cli`.
-    #[doc(hidden)]
-    pub fn timeout_flag(mut self, flag: &'static str) -> Self {
+/// The option of a leave that only `process-hub-cli` sets.
+#[cfg(feature = "signals")]
+pub trait TimeoutFlag {
+    /// Makes the log name the flag that sets the timeout.
+    fn timeout_flag(self, flag: &'static str) -> Self;
+}
+
+#[cfg(feature = "signals")]
+impl TimeoutFlag for LeaveOnSignal {
+    fn timeout_flag(mut self, flag: &'static str) -> Self {
         self.options.timeout_name = flag;
         self
     }

@@ -28,13 +28,11 @@ impl NodeHandle {
 }
 
 /// Makes [`NodeHandle::is_stopping`] true. Only for `process-hub-tcp`.
-#[doc(hidden)]
 pub fn fail_probes(node: &NodeHandle) {
     node.shared().service_stage.send_replace(ServiceStage::Unready);
 }
 
 /// Completes [`NodeHandle::stop_signal`], and returns whether the program has such a future. Only for `process-hub-tcp`.
-#[doc(hidden)]
 pub fn close_service(node: &NodeHandle) -> bool {
     let stage = &node.shared().service_stage;
     let is_awaited = stage.has_receivers();

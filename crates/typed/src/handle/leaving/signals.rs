@@ -42,43 +42,40 @@ impl Signals {
     pub async fn next(&mut self) -> &'static str {
         self.handlers.next().await
     }
+}
 
-    /// Waits for a signal that asks `node` to stop, and is no duplicate. Only for `process-hub-tcp`.
-    #[doc(hidden)]
-    pub async fn counted(&mut self, node: &NodeHandle) -> &'static str {
-        loop {
-            let name = self.next().await;
+/// Waits for a signal that asks `node` to stop, and is no duplicate. Only for `process-hub-tcp`.
+pub async fn counted_signal(signals: &mut Signals, node: &NodeHandle) -> &'static str {
+    loop {
+        let name = signals.next().await;
 
-            // A duplicate does not extend the second, or ctrl-c in quick succession would never count.
-            if self.time_for_duplicates(node).is_zero() {
-                self.counted_at = Some(node.shared().runtime.now());
-                return name;
-            }
+        // A duplicate does not extend the second, or ctrl-c in quick succession would never count.
+        if time_for_duplicates(signals, node).is_zero() {
+            signals.counted_at = Some(node.shared().runtime.now());
+            return name;
         }
     }
+}
 
-    /// Waits for a signal that hurries the stop of `node`. Only for `process-hub-tcp`.
-    #[doc(hidden)]
-    pub async fn urgent(&mut self, node: &NodeHandle) -> &'static str {
-        loop {
-            // The stop may have had another cause. The first signal then asks only for the stop that is under way.
-            let is_first = self.counted_at.is_none();
-            let name = self.counted(node).await;
+/// Waits for a signal that hurries the stop of `node`. Only for `process-hub-tcp`.
+pub async fn urgent_signal(signals: &mut Signals, node: &NodeHandle) -> &'static str {
+    loop {
+        // The stop may have had another cause. The first signal then asks only for the stop that is under way.
+        let is_first = signals.counted_at.is_none();
+        let name = counted_signal(signals, node).await;
 
-            // SIGHUP shows no impatience: it follows when a terminal closes, and service managers send it after SIGTERM.
-            if !is_first && name != HANGUP {
-                return name;
-            }
+        // SIGHUP shows no impatience: it follows when a terminal closes, and service managers send it after SIGTERM.
+        if !is_first && name != HANGUP {
+            return name;
         }
     }
+}
 
-    /// For how much longer a signal only repeats the last one. Only for `process-hub-tcp`.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn time_for_duplicates(&self, node: &NodeHandle) -> Duration {
-        let Some(counted_at) = self.counted_at else { return Duration::ZERO };
-        SAME_STOP.saturating_sub(node.shared().runtime.now().since(counted_at))
-    }
+/// For how much longer a signal only repeats the last one. Only for `process-hub-tcp`.
+#[must_use]
+pub fn time_for_duplicates(signals: &Signals, node: &NodeHandle) -> Duration {
+    let Some(counted_at) = signals.counted_at else { return Duration::ZERO };
+    SAME_STOP.saturating_sub(node.shared().runtime.now().since(counted_at))
 }
 
 /// A field is `None` if its handler could not be installed. The signal then keeps its default effect.

@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::instance::yield_now;
+use crate::runtime::wait::yield_now;
 use crate::runtime::{AnyRuntime, BoxFuture};
 
 /// The most tasks that are spawned before the runtime's other tasks get a turn.

@@ -250,7 +250,7 @@ mod tests {
             while order.len() < 10_000 {
                 assert!(started.len() <= MAX_BURST, "{} tasks have run since the last turn", started.len());
                 order.extend(std::iter::from_fn(|| started.try_recv().ok()));
-                crate::instance::yield_now().await;
+                crate::runtime::wait::yield_now().await;
             }
             done.send(order).unwrap();
         }));

@@ -17,9 +17,10 @@ use process_hub_core::spec::ChildSpec;
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
-use crate::instance::{catch_panic, yield_now};
+use crate::instance::catch_panic;
 use crate::layer::Symptom;
 use crate::runtime::BoxFuture;
+use crate::runtime::wait::yield_now;
 use crate::shared::Hub;
 use crate::shared::hooks::table::discard;
 use crate::shared::hooks::{AnyEvent, Callback, HookHandler};

@@ -141,23 +141,6 @@ impl Release {
         Ok(self.description()?.text())
     }
 
-    /// Like [`Release::describe`], and keeps the parameters that were removed since `last` or before. A `last` that
-    /// cannot be read has none, because a new recording is the remedy for such a file.
-    ///
-    /// # Errors
-    /// As [`Release::describe`].
-    #[doc(hidden)]
-    pub fn describe_after(&self, last: &str) -> Result<String, Problems> {
-        let mut this = self.description()?;
-        for (place, last) in Description::parse(last).map(|last| last.parts).unwrap_or_default() {
-            if let Some(part) = this.parts.get_mut(&place) {
-                part.remember_removed(&last);
-            }
-        }
-
-        Ok(this.text())
-    }
-
     /// Checks that this release and the described one can read each other's values.
     ///
     /// # Errors
@@ -233,7 +216,7 @@ impl Release {
         let file = file.as_ref();
         let records = std::env::var_os(RECORD).is_some_and(|value| value == "1" || value == "true");
         let checked = if records {
-            self.describe_after(&std::fs::read_to_string(file).unwrap_or_default())
+            describe_after(self, &std::fs::read_to_string(file).unwrap_or_default())
                 .map_or_else(|problems| Ok(Err(problems)), |it| std::fs::write(file, it).map(Ok))
         } else {
             std::fs::read_to_string(file).map(|last| self.check_with_leftovers(&last))
@@ -263,4 +246,20 @@ impl Release {
 
         Problems::of(problems).map(|()| Description { format: FORMAT, parts })
     }
+}
+
+/// Like [`Release::describe`], and keeps the parameters that were removed since `last` or before. A `last` that
+/// cannot be read has none, because a new recording is the remedy for such a file.
+///
+/// # Errors
+/// As [`Release::describe`].
+pub fn describe_after(release: &Release, last: &str) -> Result<String, Problems> {
+    let mut this = release.description()?;
+    for (place, last) in Description::parse(last).map(|last| last.parts).unwrap_or_default() {
+        if let Some(part) = this.parts.get_mut(&place) {
+            part.remember_removed(&last);
+        }
+    }
+
+    Ok(this.text())
 }

@@ -1,6 +1,6 @@
 //! Judges the fields that a release removes from a state or a row, or adds to it, as its nodes would.
 
-use process_hub_codec::fields::is_blank;
+use process_hub_codec::__private::fields::is_blank;
 
 use super::change::Change;
 use super::compare::{Fault, Finding, Way};

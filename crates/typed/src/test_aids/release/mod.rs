@@ -2,15 +2,15 @@
 //! Begin with [`Release`]. Needs the feature `json`. `docs/children/releases.md` in the project's source has an example.
 
 mod bincode;
-mod change;
-mod compare;
+pub(crate) mod change;
+pub(crate) mod compare;
 mod confusion;
-mod description;
+pub(crate) mod description;
 mod fields;
 mod parameters;
-mod part;
+pub(crate) mod part;
 mod shape;
-mod values;
+pub(crate) mod values;
 
 use std::any::type_name;
 use std::fmt;
@@ -19,16 +19,9 @@ use litemap::LiteMap;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-#[doc(hidden)]
-pub use self::change::Change;
-#[doc(hidden)]
-pub use self::compare::{Fault, Finding, Way};
-#[doc(hidden)]
-pub use self::part::{Answer, EventPart, Part, Versions};
-use self::part::{Keeping, MovedPart};
+use self::compare::Fault;
+use self::part::{EventPart, Keeping, MovedPart, Part};
 use self::shape::{Given, Samples};
-#[doc(hidden)]
-pub use self::values::Rewrite;
 use crate::Publisher;
 use crate::child::{Child, has_handover};
 
@@ -115,39 +108,6 @@ impl Release {
         self.with_parts(C::KIND, parts.map(|(name, part)| (format!("{}/{name}", C::KIND), part)))
     }
 
-    /// Adds the types of a kind, by their places.
-    #[doc(hidden)]
-    pub fn with_parts(mut self, kind: &'static str, parts: impl IntoIterator<Item = (String, Part)>) -> Self {
-        self.kinds.push(kind);
-        for (place, part) in parts {
-            self.parts.insert(place, part);
-        }
-
-        // The kinds of different hubs may share a name, and would then hide each other's types.
-        let has = |name| self.parts.contains_key(&format!("{kind}/{name}"));
-        if has("args") && has("query") {
-            let text =
-                "an ordinary and a durable kind have this name: check them in two releases, each with its own file";
-            return self.mistake(kind, text.to_owned());
-        }
-
-        self
-    }
-
-    /// The type at a place.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn part(&self, place: &str) -> Option<&Part> {
-        self.parts.get(place)
-    }
-
-    /// Adds a problem that keeps the release from being described.
-    #[doc(hidden)]
-    pub fn mistake(mut self, place: &str, text: String) -> Self {
-        self.mistakes.push(Problem::new(place, text));
-        self
-    }
-
     /// Adds a value of a type that the check cannot describe: an untagged or internally tagged enum, a struct with
     /// `flatten`, or a type that validates its input. Give one for each variant. Only the samples of such a type are
     /// compared.
@@ -192,6 +152,47 @@ impl Release {
     }
 }
 
+/// Lets another crate add its kinds to a [`Release`].
+pub trait ReleaseParts {
+    /// Adds the types of a kind, by their places.
+    fn with_parts(self, kind: &'static str, parts: impl IntoIterator<Item = (String, Part)>) -> Self;
+
+    /// The type at a place.
+    #[must_use]
+    fn part(&self, place: &str) -> Option<&Part>;
+
+    /// Adds a problem that keeps the release from being described.
+    fn mistake(self, place: &str, text: String) -> Self;
+}
+
+impl ReleaseParts for Release {
+    fn with_parts(mut self, kind: &'static str, parts: impl IntoIterator<Item = (String, Part)>) -> Self {
+        self.kinds.push(kind);
+        for (place, part) in parts {
+            self.parts.insert(place, part);
+        }
+
+        // The kinds of different hubs may share a name, and would then hide each other's types.
+        let has = |name| self.parts.contains_key(&format!("{kind}/{name}"));
+        if has("args") && has("query") {
+            let text =
+                "an ordinary and a durable kind have this name: check them in two releases, each with its own file";
+            return self.mistake(kind, text.to_owned());
+        }
+
+        self
+    }
+
+    fn part(&self, place: &str) -> Option<&Part> {
+        self.parts.get(place)
+    }
+
+    fn mistake(mut self, place: &str, text: String) -> Self {
+        self.mistakes.push(Problem::new(place, text));
+        self
+    }
+}
+
 impl Waiver {
     fn excuses(&self, fault: Fault, place: &str) -> bool {
         let request = self
@@ -209,11 +210,15 @@ fn is_within(place: &str, outer: &str) -> bool {
 }
 
 impl Problem {
-    #[doc(hidden)]
-    #[must_use]
-    pub fn new(place: &str, text: String) -> Self {
+    pub(crate) fn new(place: &str, text: String) -> Self {
         Self { place: place.to_owned(), text }
     }
+}
+
+/// A problem that another crate has found at `place`.
+#[must_use]
+pub fn problem_at(place: &str, text: String) -> Problem {
+    Problem::new(place, text)
 }
 
 impl Problems {

@@ -1,6 +1,6 @@
-//! Compares the parameters of a method, or of `start`, by the rule that `process_hub_codec::parameters` reads them with.
+//! Compares the parameters of a method, or of `start`, by the rule that `process_hub_codec::__private::parameters` reads them with.
 
-use process_hub_codec::parameters::{Layout, Signature, Style};
+use process_hub_codec::__private::parameters::{Layout, Signature, Style};
 use serde::{Deserialize, Serialize};
 
 use super::compare::{Comparison, Fault, Way};

@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub_codec::parameters::Signature;
+use process_hub_codec::__private::parameters::Signature;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -1,9 +1,9 @@
 //! A callback that fails in a move costs no state.
 
+use process_hub_typed::__private::leaving::leave_without_signals;
 use process_hub_typed::core::config::{Distribution, Partition};
 use process_hub_typed::core::id::NodeId;
 use process_hub_typed::core::spec::Restart;
-use process_hub_typed::leaving::leave_without_signals;
 
 use super::Callback::{Accept, Begin, Prepare, Start};
 use super::Mishap::{Blocks, Fails, FailsAfter, Hangs, Panics, Takes};

@@ -46,7 +46,7 @@ async fn until(condition: &str, mut holds: impl AsyncFnMut() -> bool) {
 fn ignored_arguments(hub: &Hub) -> Vec<String> {
     use process_hub::Runtime as _;
 
-    let layer = process_hub::layer::Layer::of(hub);
+    let layer = process_hub::__private::layer::Layer::of(hub);
     let symptoms = layer.vitals().symptoms(layer.now()).into_iter();
     symptoms
         .filter(|it| it.check == "arguments_ignored")

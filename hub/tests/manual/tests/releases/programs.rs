@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::BoxFuture;
-use process_hub::layer::{decode_request, encode, encode_request};
+use process_hub::__private::layer::{decode_request, encode, encode_request};
 use process_hub::prelude::*;
 use process_hub::release::Release;
 use process_hub::{Encoding, HubBuilder};

@@ -1,7 +1,7 @@
 //! The rarer forms in which a node gets the arguments of another release.
 
+use process_hub::__private::layer::{self, Signature, encode};
 use process_hub::CodecError;
-use process_hub::layer::{self, Signature, encode};
 use process_hub::prelude::*;
 use serde::{Deserialize, Serialize};
 

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use process_hub::__private::release::describe_after;
 use process_hub::prelude::*;
 use process_hub::release::Release;
 use process_hub::{ChildAddress, Encoding, OldArgs};
@@ -76,7 +77,7 @@ fn a_removed_position_is_remembered_through_later_releases() {
     let mut last = described(&with_note);
     for _ in 0..2 {
         assert_eq!(without.check(&last), Ok(()));
-        last = without.describe_after(&last).unwrap();
+        last = describe_after(&without, &last).unwrap();
     }
 
     assert_rejected(&last, &with_count, "game/args.b: this parameter would get the stored values of the removed `b`");
@@ -85,10 +86,10 @@ fn a_removed_position_is_remembered_through_later_releases() {
 
     // The same parameter may come back, and then its position is taken again.
     assert_eq!(with_note.check(&last), Ok(()));
-    assert_eq!(with_note.describe_after(&last).unwrap(), described(&with_note));
+    assert_eq!(describe_after(&with_note, &last).unwrap(), described(&with_note));
 
     // Another parameter of the same type would read the old values without an error.
-    let last = release(programs::none::PROGRAM).describe_after(&described(&release(programs::note::PROGRAM)));
+    let last = describe_after(&release(programs::none::PROGRAM), &described(&release(programs::note::PROGRAM)));
     assert_rejected(&last.unwrap(), &release(programs::second_note::PROGRAM), "the removed `a`");
 }
 

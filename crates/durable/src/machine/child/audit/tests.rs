@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use process_hub_typed::layer::Position;
+use process_hub_typed::__private::layer::Position;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
