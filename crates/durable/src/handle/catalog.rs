@@ -294,6 +294,7 @@ impl Durables {
     }
 }
 
+/// The settings of the store that can lose acknowledged writes.
 #[must_use]
 pub fn store_risks(durables: &Durables) -> Vec<process_hub_typed::__private::layer::Symptom> {
     durables

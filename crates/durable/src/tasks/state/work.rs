@@ -24,6 +24,7 @@ const NOTABLE: Duration = Duration::from_secs(1);
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Workload {
+    /// The name of the kind.
     pub kind: String,
     /// `turns`, `alarms` or `attempts`.
     pub sort: String,
@@ -33,6 +34,7 @@ pub struct Workload {
     pub traffic: Option<Traffic>,
     /// The age of the oldest that waits: an undelivered message, an overdue alarm, or an activity without a permit.
     pub waiting_ms: u64,
+    /// Whether an operator has paused this work.
     pub is_paused: bool,
 }
 
