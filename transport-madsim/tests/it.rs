@@ -1,5 +1,6 @@
 //! All simulated tests, as one program.
 
+pub mod busy_checks;
 mod database;
 mod failover;
 mod faults;

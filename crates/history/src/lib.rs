@@ -2,5 +2,7 @@
 
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod __private;
 pub mod checks;
 pub mod viewer;

@@ -1,6 +1,6 @@
 //! Shrinking: removes the events that a failure does not need.
 
-use process_hub_history::checks::shrink::remove_needless;
+use process_hub_history::__private::shrink::remove_needless;
 
 use crate::faults::DrawnEvent;
 use crate::seeds::Case;

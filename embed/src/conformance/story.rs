@@ -10,7 +10,7 @@ use process_hub_core::Time;
 use process_hub_core::driver::StopReason;
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::monitor::EndReason;
-use process_hub_history::checks::story::{Line, LineKind, choose, printable};
+use process_hub_history::__private::story::{Line, LineKind, choose, printable};
 
 use super::Probes;
 

@@ -149,7 +149,7 @@ impl World {
     fn mail_premises(&self) -> Premises {
         let mut premises = Premises::default();
         premises.accounts_for_casts = true;
-        premises.shows_all_risks = true;
+        process_hub_history::__private::show_all_risks(&mut premises);
         premises.reports_room = self.mail.setup.reports_room || self.mailbox_capacity == usize::MAX;
         premises.may_fail_messages = self.mail.may_fail;
         premises

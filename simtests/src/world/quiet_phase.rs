@@ -212,7 +212,7 @@ impl World {
             .receivers()
             .filter(|id| !self.is_healthy() && self.has_waiting_messages(id))
         {
-            part.keeps_messages_for(id);
+            process_hub_history::__private::keeps_messages_for(&mut part, id);
         }
 
         let Some((_, hub)) = hubs().next() else { return part };

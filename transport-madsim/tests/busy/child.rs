@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::busy_checks::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use process_hub::__private::layer::Layer;
 use process_hub::prelude::*;
 use process_hub::{EndReason, Restart, ServeCause, StopReason};
-use process_hub_history::checks::busy::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};
 use serde::{Deserialize, Serialize};
 
 use super::outage::{Arguments, Manner, Step};
@@ -703,10 +703,7 @@ where
         self.set_end(end);
         if deed == Deed::Finish && self.sender.plan.children[self.child].restart != Restart::Permanent {
             let now = record.now();
-            record.add(
-                |it| &mut it.removals,
-                (self.child, process_hub_history::checks::busy::Span { from: now, to: now }),
-            );
+            record.add(|it| &mut it.removals, (self.child, crate::busy_checks::Span { from: now, to: now }));
         }
 
         let needs_no_stop = deed == Deed::Panic || !self.has_served;

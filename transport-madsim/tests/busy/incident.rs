@@ -3,9 +3,9 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use crate::busy_checks::{Outage, Probe, Readiness, Verb};
 use futures_util::future::{join, join_all, join3, select};
 use process_hub::{Hub, NotReady};
-use process_hub_history::checks::busy::{Outage, Probe, Readiness, Verb};
 use process_hub_madsim::note;
 
 use super::operator::{CLIENTS, Operator, POLL_INTERVAL};

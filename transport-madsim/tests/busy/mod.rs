@@ -1,5 +1,5 @@
 //! Busy children under an operator's planned acts. A seed draws a [`Plan`]: the cluster, the children, and the deeds of
-//! their callbacks. Every third seed also draws an outage. The children write a history, and `process_hub_history::checks::busy` judges it.
+//! their callbacks. Every third seed also draws an outage. The children write a history, and `crate::busy_checks` judges it.
 //!
 //! `SIM_TRACE=1` prints that history.
 #![allow(clippy::unwrap_used, reason = "a test")]
@@ -14,8 +14,8 @@ mod requests;
 
 use std::sync::Arc;
 
+use crate::busy_checks::{Report, Topic, judge};
 use process_hub::{HubConfig, NodeHandle, OpenHubError};
-use process_hub_history::checks::busy::{Report, Topic, judge};
 use process_hub_madsim::{Cluster, Faults, Simulation, seeds};
 
 use self::child::{Dozer, Forgetter, Keeper};

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::busy_checks::{Child, History, Leave, Losses, Readiness, Span, Verb};
 use futures_util::future::{join, join_all};
 use process_hub::__private::leaving::leave_without_signals;
 use process_hub::{Child as _, NodeHandle, NodeOptions};
-use process_hub_history::checks::busy::{Child, History, Leave, Losses, Readiness, Span, Verb};
 use process_hub_madsim::{Cluster, note};
 use process_hub_testkit::__private::Throttle;
 

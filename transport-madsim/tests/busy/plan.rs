@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use crate::busy_checks::Occasion;
 use process_hub::{ChildId, Migration, Restart};
-use process_hub_history::checks::busy::Occasion;
 use serde::{Deserialize, Serialize};
 
 use super::outage::OutagePlan;

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::busy_checks::{Answer, Request, Verb};
 use process_hub::{
     CallError, CallRefusal, ChildFailure, ChildSpec, GetOrStartError, Hub, MetadataChange, MetadataError,
     MetadataRefusal, NodeHandle, SpecExt, SteerError, SteerRefusal,
 };
-use process_hub_history::checks::busy::{Answer, Request, Verb};
 
 use super::child::{Job, Message, with_kind};
 use super::outage::Arguments;

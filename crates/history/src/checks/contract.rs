@@ -96,8 +96,7 @@ pub struct Premises {
     pub accounts_for_casts: bool,
     /// Under any fault, the test calls [`link_broke`](crate::checks::Checker::link_broke) before a frame can be lost, and
     /// names the children whose messages still wait.
-    #[doc(hidden)]
-    pub shows_all_risks: bool,
+    pub(crate) shows_all_risks: bool,
     /// The drivers report the room in their mailboxes, or the mailboxes have no limit.
     pub reports_room: bool,
 }

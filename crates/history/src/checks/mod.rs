@@ -21,8 +21,6 @@
 //! premise, and if the test records the events that the check reads. Record events in the order in which they happened:
 //! a request before it is sent, and a reply after it has arrived. [`contract`] selects the checks for a run.
 
-#[doc(hidden)]
-pub mod busy;
 mod calls;
 mod check;
 mod checker;
@@ -33,12 +31,8 @@ mod mail;
 mod metadata;
 mod monitors;
 mod rest;
-#[doc(hidden)]
-pub mod shrink;
 mod starts;
 mod states;
-#[doc(hidden)]
-pub mod story;
 
 pub use check::{Check, Violation};
 pub use checker::Checker;

@@ -94,8 +94,7 @@ impl Part {
     }
 
     /// Reports that a node, also outside the part, still keeps messages for `child`. Those are not lost yet.
-    #[doc(hidden)]
-    pub fn keeps_messages_for(&mut self, child: &ChildId) {
+    pub(crate) fn keeps_messages_for(&mut self, child: &ChildId) {
         self.children.entry(child.clone()).or_default().has_waiting_messages = true;
     }
 

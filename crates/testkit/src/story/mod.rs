@@ -1,4 +1,4 @@
-//! The story of a failed run: its events as sentences. `process_hub_history::checks::story` chooses those that the report prints.
+//! The story of a failed run: its events as sentences. `process_hub_history::__private::story` chooses those that the report prints.
 //!
 //! | file | job |
 //! |---|---|
@@ -13,8 +13,8 @@ mod states;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use process_hub_history::checks::story::{Line, choose};
-pub(crate) use process_hub_history::checks::story::{LineKind, printable};
+use process_hub_history::__private::story::{Line, choose};
+pub(crate) use process_hub_history::__private::story::{LineKind, printable};
 
 pub(crate) use self::narrator::Narrator;
 use crate::failure::{Failure, Promise};

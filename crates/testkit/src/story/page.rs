@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-use process_hub_history::checks::story::Excerpt;
+use process_hub_history::__private::story::Excerpt;
 use process_hub_history::viewer::{About, History, Recorder, Story, What};
 use process_hub_typed::core::Node;
 use process_hub_typed::core::driver::{Effect, Effects, Input, Lane, Packet};

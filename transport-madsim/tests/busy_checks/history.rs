@@ -1,7 +1,5 @@
 //! The observations of busy children and their operator. Rows name each other by their positions in the tables.
 
-#![expect(missing_docs, reason = "a field has a comment unless its name says it")]
-
 use std::fmt;
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Four checks of children that work long, and send from their own callbacks. Only for this project's simulations.
+//! Four checks of children that work long, and send from their own callbacks.
 //!
 //! The children and their operator fill in a [`History`], which [`judge`] reads after the run. Unlike a
-//! [`Checker`](crate::checks::Checker), these checks need times, and they look at all children at once.
+//! `Checker`, these checks need times, and they look at all children at once.
 //!
 //! The premise is that of planned acts. So no check judges a case that overlaps one of [`History::partitions`].
 
@@ -12,6 +12,7 @@ mod outages;
 mod pauses;
 mod readiness;
 mod successors;
+mod tests;
 mod truthful;
 mod unblocked;
 
@@ -35,7 +36,6 @@ pub enum Promise {
 
 /// The sort of case that a check judges.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "the names say it")]
 pub enum Subject {
     Messages,
     Casts,

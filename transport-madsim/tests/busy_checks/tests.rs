@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub_history::checks::busy::Promise::*;
-use process_hub_history::checks::busy::*;
+use crate::busy_checks::Promise::*;
+use crate::busy_checks::*;
 
 fn at(seconds: u64) -> Time {
     Duration::from_secs(seconds)
