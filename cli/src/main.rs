@@ -11,6 +11,7 @@ mod client;
 mod demo;
 #[cfg(unix)]
 mod descriptors;
+mod echo;
 mod failure;
 mod file_type;
 mod gateway;

@@ -9,12 +9,14 @@ use process_hub_core::config::MembershipConfig;
 use process_hub_core::request::ChildFailure;
 use process_hub_core::status::MemberState;
 use process_hub_durable::store::AnyStore;
-use process_hub_tcp::{Node, StartError, kinds};
+use process_hub_tcp::kinds::Counter;
+use process_hub_tcp::{Node, StartError};
 use process_hub_typed::{Hub, NodeHandle, StartNodeError};
 
 use crate::admin;
 use crate::args::NodeArgs;
 use crate::certificate;
+use crate::echo::Echo;
 use crate::failure::{Failure, Outcome};
 use crate::gateway;
 use crate::leaving;
@@ -116,7 +118,8 @@ async fn start_services(
 
     let mut first = None;
     for hub in hubs {
-        let hub = programs.register(kinds::register(node.hub(hub).startup_nodes(args.startup_nodes)));
+        let hub = node.hub(hub).startup_nodes(args.startup_nodes);
+        let hub = programs.register(hub.child::<Counter>().child::<Echo>());
         let hub = store::register(hub, store, args).start().await.map_err(Failure::failed)?;
         programs.offer(&hub).await?;
         first.get_or_insert(hub);

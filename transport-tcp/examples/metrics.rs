@@ -9,9 +9,9 @@ use std::time::Duration;
 use metrics_exporter_prometheus::PrometheusBuilder;
 // Use this re-export of the `metrics` crate, to which nodes report. Another version of that crate would have a separate
 // global recorder.
+use process_hub::admin::Admin;
 use process_hub::metrics;
 use process_hub::prelude::*;
-use process_hub_tcp::admin::Admin;
 use process_hub_tcp::{Node, leave_on_signal};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};

@@ -45,9 +45,9 @@
 //! | default feature | adds |
 //! |---|---|
 //! | `tls` | `NodeBuilder::tls`: mutual TLS between nodes |
-//! | `admin` | the module `admin`: the HTTP API for probes, metrics and the command `process-hub` |
+//! | `metrics` | the metrics of nodes and hubs, for the program's recorder |
 //! | `leave-on-signal` | `NodeBuilder::run` and `leave_on_signal`, which move the children away on SIGTERM or ctrl-c |
-//! | `signals` | `leave-on-signal` and `admin` |
+//! | `signals` | `leave-on-signal` and `metrics` |
 //!
 //! The manual is the directory `docs` of the project's source. `docs/operate/running.md` has a whole service.
 
@@ -61,10 +61,7 @@
 // | `transport` | the links between nodes: TCP and TLS |
 // | `runtime` | tasks, clocks and timers on tokio, and the load of the process |
 // | `disk` | the data directory, and the files of the flight recorder |
-// | `kinds` | the demonstration kinds of the program `process-hub` |
-// | `admin` | only re-exports of `process-hub-admin` |
-#[cfg(feature = "admin")]
-pub mod admin;
+// | `kinds` | the counter that the examples run |
 mod disk;
 pub mod kinds;
 mod node;

@@ -28,11 +28,12 @@ use std::path::Path;
 
 use process_hub_core::id::{ChildId, Kind};
 use process_hub_core::spec::Restart;
-use process_hub_tcp::kinds::{Counter, Echo};
+use process_hub_tcp::kinds::Counter;
 use process_hub_typed::Child;
 use serde_json::{Map, Value};
 
 use crate::api::{Mapping, NewChild};
+use crate::echo::Echo;
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::written::ValueResolver;

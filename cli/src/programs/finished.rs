@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use process_hub_tcp::kinds::Echo;
 use process_hub_typed::{ChildId, ChildSpec, Hub, SpecExt};
+
+use crate::echo::Echo;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const START_TIMEOUT: Duration = Duration::from_secs(2);

@@ -24,11 +24,11 @@ pub(crate) mod run;
 #[cfg(not(target_os = "linux"))]
 mod unsupported;
 
-use process_hub_tcp::kinds::AnyJson;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::api::NewChild;
+use crate::echo::AnyJson;
 #[cfg(not(target_os = "linux"))]
 pub(crate) use unsupported::{Programs, act_as_helper};
 #[cfg(target_os = "linux")]

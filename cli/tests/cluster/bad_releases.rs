@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use process_hub_tcp::admin::Admin;
+use process_hub_admin::Admin;
 use process_hub_tcp::leave_on_signal;
 use process_hub_typed::ServeCause;
 use process_hub_typed::prelude::*;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use process_hub_tcp::admin::Admin;
+use process_hub_admin::Admin;
 use process_hub_tcp::leave_on_signal;
 use process_hub_typed::prelude::*;
 use rustix::process::Signal;

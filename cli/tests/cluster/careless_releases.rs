@@ -4,7 +4,7 @@
 
 use process_hub::durable::store::Sqlite;
 use process_hub::prelude::*;
-use process_hub_tcp::admin::Admin;
+use process_hub_admin::Admin;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;

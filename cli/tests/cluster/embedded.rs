@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
+use process_hub_admin::{Admin, AdminError};
 use process_hub_core::config::HubConfig;
 use process_hub_core::spec::ChildSpec;
 use process_hub_durable::store::Sqlite;
 use process_hub_durable::{Activity, ActivityError, Attempt, Durable, DurableBuilder, DurableHub, Results, Turn};
 use process_hub_tcp::Node;
-use process_hub_tcp::admin::{Admin, AdminError};
 use process_hub_typed::{Child, ChildError, Context, NodeHandle, Restart, SpecExt};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-use process_hub_tcp::admin::Admin;
+use process_hub_admin::Admin;
 use process_hub_typed::{Child, ChildError, Context, HubConfig};
 use rustix::process::Signal;
 use serde_json::{Value, json};

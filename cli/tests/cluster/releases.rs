@@ -3,12 +3,12 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use process_hub_admin::Admin;
 use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tokens, Verb};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Memory;
 use process_hub_durable::{Activity, ActivityError, Attempt, Results};
 use process_hub_tcp::Node;
-use process_hub_tcp::admin::Admin;
 use process_hub_typed::{HubConfig, NodeHandle};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

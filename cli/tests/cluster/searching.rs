@@ -1,10 +1,10 @@
 //! Searches and reindexes a user's kind from the command line.
 
+use process_hub_admin::Admin;
 use process_hub_durable::Index;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;
-use process_hub_tcp::admin::Admin;
 use process_hub_typed::HubConfig;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -7,10 +7,10 @@ use std::process::Command;
 use std::time::Duration;
 
 use axum::body::Bytes;
+use process_hub_admin::Admin;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_durable::{Activity, ActivityError, Attempt, Results};
-use process_hub_tcp::admin::Admin;
 use process_hub_typed::HubConfig;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};

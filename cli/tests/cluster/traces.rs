@@ -1,10 +1,10 @@
 //! Tests that the admin API continues the trace in a client's `traceparent` header.
 
 use opentelemetry_sdk::trace::SdkTracerProvider;
+use process_hub_admin::Admin;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;
-use process_hub_tcp::admin::Admin;
 use process_hub_typed::__private::layer::current_trace;
 use process_hub_typed::opentelemetry::trace::TracerProvider;
 use process_hub_typed::prelude::*;

@@ -11,9 +11,9 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use process_hub::admin::Admin;
 use process_hub::{Hub, HubConfig, MessageFor, Migration, NodeHandle};
 use process_hub_tcp::Node;
-use process_hub_tcp::admin::Admin;
 use tokio::net::TcpListener;
 
 use crate::session::{GetStatus, Invite, Post, Session};

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::busy_checks::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, stream};
 use process_hub::__private::layer::Layer;
@@ -16,6 +15,7 @@ use super::outage::{Arguments, Manner, Step};
 use super::plan::{Deed, Dice, Plan};
 use super::record::{OnDrop, Record};
 use super::requests::Sender;
+use crate::busy_checks::{Callback, End, Instance, Occasion, Reason, Task, Verb, Version, What};
 
 /// Hands its state over.
 pub(super) type Keeper = Busy<0>;

@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use crate::busy_checks::{Outage, Probe, Readiness, Verb};
 use futures_util::future::{join, join_all, join3, select};
 use process_hub::{Hub, NotReady};
 use process_hub_madsim::note;
@@ -11,6 +10,7 @@ use process_hub_madsim::note;
 use super::operator::{CLIENTS, Operator, POLL_INTERVAL};
 use super::outage::{OutageAct, OutagePlan, Step, node_name};
 use super::plan::{Dice, HUBS};
+use crate::busy_checks::{Outage, Probe, Readiness, Verb};
 
 /// A roll stops the next node once the last one has been ready for this long.
 const MIN_READY: Duration = Duration::from_secs(5);

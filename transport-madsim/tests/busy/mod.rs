@@ -14,13 +14,14 @@ mod requests;
 
 use std::sync::Arc;
 
-use crate::busy_checks::{Report, Topic, judge};
 use process_hub::{HubConfig, NodeHandle, OpenHubError};
 use process_hub_madsim::{Cluster, Faults, Simulation, seeds};
 
 use self::child::{Dozer, Forgetter, Keeper};
 use self::plan::{HUBS, Plan};
 use self::record::Record;
+
+use crate::busy_checks::{Report, Topic, judge};
 
 async fn open_hubs(node: NodeHandle, plan: Arc<Plan>) -> Result<(), OpenHubError> {
     for (name, hub) in HUBS.iter().zip(&plan.hubs) {

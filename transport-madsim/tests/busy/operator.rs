@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::busy_checks::{Child, History, Leave, Losses, Readiness, Span, Verb};
 use futures_util::future::{join, join_all};
 use process_hub::__private::leaving::leave_without_signals;
 use process_hub::{Child as _, NodeHandle, NodeOptions};
@@ -17,6 +16,7 @@ use super::incident::readiness;
 use super::plan::{Act, Dice, Finale, Plan};
 use super::record::Record;
 use super::requests::Sender;
+use crate::busy_checks::{Child, History, Leave, Losses, Readiness, Span, Verb};
 
 /// The clients that send at other times than those of the acts.
 pub(super) const CLIENTS: usize = 4;

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use crate::busy_checks::Occasion;
 use process_hub::{ChildId, Migration, Restart};
 use serde::{Deserialize, Serialize};
 
 use super::outage::OutagePlan;
+use crate::busy_checks::Occasion;
 
 pub(super) const HUBS: [&str; 2] = ["first", "second"];
 

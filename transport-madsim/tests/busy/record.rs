@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::busy_checks::{History, Node, Note, Span, Time, What};
 use madsim::time::Instant;
 use process_hub::Pid;
 use process_hub::core::id::Member;
+
+use crate::busy_checks::{History, Node, Note, Span, Time, What};
 
 /// Bounds the work of a run, however the children multiply their messages.
 const MAX_REQUESTS: usize = 500;

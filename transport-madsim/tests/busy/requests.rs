@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::busy_checks::{Answer, Request, Verb};
 use process_hub::{
     CallError, CallRefusal, ChildFailure, ChildSpec, GetOrStartError, Hub, MetadataChange, MetadataError,
     MetadataRefusal, NodeHandle, SpecExt, SteerError, SteerRefusal,
@@ -13,6 +12,7 @@ use super::child::{Job, Message, with_kind};
 use super::outage::Arguments;
 use super::plan::{Dice, HUBS, Plan};
 use super::record::Record;
+use crate::busy_checks::{Answer, Request, Verb};
 
 const TIMEOUT_MILLIS: &[u64] = &[1_000, 5_000, 5_000, 5_000, 20_000];
 /// How long a cast that may be dropped waits for its child to come up.

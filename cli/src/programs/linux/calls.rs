@@ -6,11 +6,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use process_hub_core::config::limits;
-use process_hub_tcp::kinds::AnyJson;
 use process_hub_typed::{ChildError, Responder};
 use serde_json::{Map, Value};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
+
+use crate::echo::AnyJson;
 
 /// The longest line with a reply, in bytes.
 pub(super) const MAX_REPLY_BYTES: usize = limits::PAYLOAD + 64;

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use process_hub_core::Time;
 use process_hub_core::spec::Labels;
-use process_hub_tcp::kinds::AnyJson;
 use process_hub_typed::__private::layer::{Layer, Symptom};
 use process_hub_typed::__private::spawn_helper;
 use process_hub_typed::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
@@ -17,6 +16,7 @@ use super::backoff::{self, Backoff};
 use super::calls::Calls;
 use super::installed;
 use super::link::{Ended, Launch};
+use crate::echo::AnyJson;
 use crate::programs::allowed::{self, AllowList, Allowed, Messages, RestartRule};
 use crate::programs::keeper::protocol::{Cause, End, Exit};
 use crate::programs::{Args, KIND, MISSING, finished, label};

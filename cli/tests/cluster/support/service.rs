@@ -7,9 +7,9 @@ use std::marker::PhantomData;
 use std::process::Command;
 use std::time::Duration;
 
+use process_hub_admin::Admin;
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_tcp::Node;
-use process_hub_tcp::admin::Admin;
 use process_hub_tcp::kinds::{Count, CounterMessage};
 use process_hub_typed::{Child, ChildError, Context, OldArgs, State};
 use serde::de::DeserializeOwned;

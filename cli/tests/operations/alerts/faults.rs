@@ -7,9 +7,9 @@ use std::thread::{self, sleep};
 use std::time::{Duration, SystemTime};
 
 use metrics_exporter_prometheus::PrometheusBuilder;
+use process_hub_admin::Admin;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
-use process_hub_tcp::admin::Admin;
 use process_hub_typed::prelude::*;
 use rand::SeedableRng;
 use rand_chacha::ChaCha8Rng;

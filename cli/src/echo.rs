@@ -6,12 +6,12 @@ use serde_json::Value;
 
 /// A child that replies with the message that it received. It takes no arguments.
 #[derive(Debug)]
-pub struct Echo;
+pub(crate) struct Echo;
 
 /// Any JSON value. Human-readable formats serialize the value itself. Binary formats such as bincode get its JSON text
 /// as a string, because they may be unable to decode a value whose type is not known in advance.
 #[derive(Clone, Debug, PartialEq)]
-pub struct AnyJson(pub Value);
+pub(crate) struct AnyJson(pub(crate) Value);
 
 impl Serialize for AnyJson {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {

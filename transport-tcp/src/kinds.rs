@@ -1,4 +1,4 @@
-//! A child that holds a counter.
+//! A child that holds a counter. The manual's examples of custom strategies run it, as does the program `process-hub`.
 
 use process_hub_typed::{Child, ChildError, Context, Encoding, State};
 use serde::{Deserialize, Serialize};
