@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use process_hub_admin::__private::is_loopback;
+pub(crate) use process_hub_admin::__private::{mapping, specs};
 pub(crate) use process_hub_admin::Probes;
-use process_hub_admin::shared::is_loopback;
-pub(crate) use process_hub_admin::shared::{mapping, specs};
 use process_hub_admin::{Admin, AdminServer};
 use process_hub_typed::NodeHandle;
 use tokio::net::TcpListener;

@@ -2,8 +2,8 @@
 
 use std::sync::LazyLock;
 
+use process_hub_admin::__private::LOBBY;
 use process_hub_admin::MAX_CONNECTIONS;
-use process_hub_admin::shared::LOBBY;
 use process_hub_core::config::limits;
 use process_hub_typed::LinkLimits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tls, Tokens, Verb, origin};
-use process_hub_admin::shared::is_loopback;
+use process_hub_admin::__private::{is_loopback, origin};
+use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tls, Tokens, Verb};
 use process_hub_admin::{AdminServer, Probes};
 use process_hub_durable::Durable;
 use process_hub_typed::__private::layer::{pem_certificates, pem_key};

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-pub(crate) use process_hub_admin::shared::text::{decode, shortened};
+pub(crate) use process_hub_admin::__private::text::{decode, shortened};
 
 /// The largest accepted input, in bytes. It is just below a power of two (1 GiB), so that the read buffer, which grows
 /// by doubling, does not grow to 2 GiB.

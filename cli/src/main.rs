@@ -38,7 +38,7 @@ mod written;
 use std::process::ExitCode;
 
 use args::Command;
-use process_hub_admin::shared::{api, exact, size};
+use process_hub_admin::__private::{api, exact, size};
 
 /// Compared with glibc's allocator, mimalloc cuts memory use and join time by a quarter with a million children.
 #[global_allocator]

@@ -126,7 +126,7 @@ async fn start_services(
     }
 
     // Other nodes show this one's health, even if its own admin API is off.
-    process_hub_admin::shared::answer_peers(&node);
+    process_hub_admin::__private::answer_peers(&node);
 
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));
     let serving = bound.map(|bound| admin::serve(bound, node.clone())).transpose()?;

@@ -65,4 +65,4 @@ mod id_parser;
 mod value;
 
 #[cfg(feature = "full")]
-use {id_parser::IdList, process_hub_admin::shared::text as input};
+use {id_parser::IdList, process_hub_admin::__private::text as input};

@@ -1,5 +1,6 @@
 //! All simulated tests, as one program.
 
+#[allow(missing_docs, reason = "an item has a comment unless its name says it")]
 pub mod busy_checks;
 mod database;
 mod failover;

@@ -6,7 +6,7 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use process_hub_admin::shared::pass::{PROOF_HEADER, Pass};
+use process_hub_admin::__private::pass::{PROOF_HEADER, Pass};
 use process_hub_codec::__private::user_secrets::UserSecret;
 use ureq::http::HeaderMap;
 

@@ -5,7 +5,7 @@ use std::net::ToSocketAddrs;
 use std::thread;
 use std::time::SystemTime;
 
-use process_hub_admin::shared::{Finding, Level, Silence, check, list};
+use process_hub_admin::__private::{Finding, Level, Silence, check, list};
 use serde_json::json;
 use ureq::http::Uri;
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_admin::shared::{metadata_in, specs};
+use process_hub_admin::__private::{metadata_in, specs};
 use process_hub_core::config::{Distribution, HubConfig, limits};
 use process_hub_core::id::{ChildId, Kind, NodeId};
 use process_hub_core::spec::ChildSpec;

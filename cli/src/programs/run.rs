@@ -4,7 +4,7 @@
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-use process_hub_admin::shared::is_loopback;
+use process_hub_admin::__private::is_loopback;
 use process_hub_core::steering::Obstacle;
 use process_hub_typed::{ChildId, ChildLookup, Distribution, Hub, HubConfig, Lock, NotReady, Partition};
 

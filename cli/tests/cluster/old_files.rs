@@ -198,7 +198,7 @@ fn old_stores_and_backups_keep_long_queues_and_the_inbox() {
         }
 
         let (_, busy) = node.get("/v1/hubs/demo/durable/tally/busy");
-        let busy: process_hub_admin::shared::api::durable::StoredRow = serde_json::from_value(busy).unwrap();
+        let busy: process_hub_admin::__private::api::durable::StoredRow = serde_json::from_value(busy).unwrap();
         assert_eq!(busy.alarms.len() as u64 + busy.unlisted_alarms.unwrap_or(0), 800);
         assert_prints(&node, &["durable", "fire", "tally", "busy", "later-800"], "later-800");
 

@@ -21,7 +21,9 @@ pub(crate) fn pages() -> Vec<PathBuf> {
     let folders = list(&root.join("docs"))
         .into_iter()
         .filter(|path| path.is_dir() && !path.ends_with("book"));
-    let top = [list(&root), list(&root.join("tests")), folders.collect()].concat();
+    let nested = ["crates", "hub/tests"].map(|folder| root.join(folder));
+    let packages = nested.iter().filter(|folder| folder.is_dir()).flat_map(|folder| list(folder));
+    let top = [list(&root), packages.collect(), folders.collect()].concat();
     let files = top
         .into_iter()
         .flat_map(|path| if path.is_dir() { list(&path) } else { vec![path] });

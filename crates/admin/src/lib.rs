@@ -1,6 +1,6 @@
 //! Embeds the admin API in your program. Every `process-hub` command then works against it, with your child kinds.
 //! A browser gets a live page at `/v1/page/`. The feature `gateway` adds the module of that name, which serves durable
-//! children to applications.
+//! children to applications. The routes for durable children need the feature `durable`.
 //!
 //! By default, only the user who runs the program can use the API: see [`Admin::serve`].
 //!
@@ -22,6 +22,7 @@
 //
 // | module | holds |
 // |---|---|
+// | `__private` | only re-exports, for the program `process-hub` and the macros |
 // | `router` | the admin API's table of routes and middleware |
 // | `gateway` | the server for applications, with its own routes, tokens and limits |
 // | `routes` | the routes for nodes, hubs and ordinary children |
@@ -31,6 +32,9 @@
 // | `server` | connections, their limits, access control, and the files of the live page |
 // | `http` | the parts of any route: parameters, headers, bodies and errors |
 // | `shared` | the JSON types and input checks that the program `process-hub` uses too |
+#[doc(hidden)]
+pub mod __private;
+#[cfg_attr(not(feature = "durable"), path = "durable/absent.rs")]
 mod durable;
 mod findings;
 #[cfg(feature = "gateway")]
@@ -40,8 +44,7 @@ mod reports;
 mod router;
 mod routes;
 mod server;
-#[doc(hidden)]
-pub mod shared;
+mod shared;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! What the other crates of ProcessHub need of this one. Programs do not need it, and it may change in any release.
 
-#[cfg(feature = "json")]
-pub use crate::any_json::AnyJson;
 pub use crate::backup::restoring::{OperatorSettings, PendingWork};
 #[cfg(feature = "json")]
 pub use crate::handle::bulk::{change_each, rows, states};

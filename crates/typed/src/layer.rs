@@ -21,12 +21,15 @@ use serde::de::DeserializeOwned;
 
 use crate::child::ChildError;
 pub use crate::child::MovedType;
+#[cfg(feature = "json")]
+pub use crate::child::any_json::AnyJson;
 use crate::child::codec::{self, CodecError};
 pub use crate::child::marks::watch_marks;
 pub use crate::child::reflect::probe::fingerprint;
 pub use crate::child::reflect::tree::{Branch, Tree};
 use crate::child::resources::MissingResource;
 pub use crate::child::resources::Resources;
+pub use crate::child::shards::{STORE_LABEL_PREFIX, is_label_of, is_shard, is_store_label};
 pub use crate::child::unread::{how_to_retire, is_retired_by_label, report_ignored_argument};
 use crate::instance::catch_panic;
 pub use crate::observe::checkup::InstanceCheckup;

@@ -66,6 +66,7 @@ extern crate self as process_hub_typed;
 //
 // | rooms | job |
 // |---|---|
+// | `__private`, `layer` | the items for the crates that build on a hub |
 // | `test_aids` | aids for the tests of users: of one child, of a release, and of a runtime |
 // | `handle` | what a program holds of a node, a hub or a child, and the operations on them |
 // | `event_loop` | the one task that owns the core: it passes inputs in, and applies the effects |
@@ -74,8 +75,6 @@ extern crate self as process_hub_typed;
 // | `child`, `instance` | the trait that users implement; the task and mailbox of one running child |
 // | `observe` | the ways to watch a node: checkups, statistics, spans and flight records |
 // | `runtime` | the interface to an async runtime: tasks, clocks and randomness |
-//
-// The file `layer.rs` stands beside the rooms. It gathers what the crates that build on a hub need of them.
 
 #[doc(hidden)]
 pub mod __private;

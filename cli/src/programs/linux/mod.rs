@@ -12,7 +12,7 @@ mod output;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_admin::shared::SettingCheck;
+use process_hub_admin::__private::SettingCheck;
 use process_hub_core::spec::Labels;
 use process_hub_typed::__private::layer::{Layer, Symptom};
 use process_hub_typed::{ChildError, ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};

@@ -1,7 +1,8 @@
 //! Routes with types: statuses, schemas, principals, and children that must exist.
 
+use process_hub_admin::__private::Fallback;
 use process_hub_admin::gateway::schemars::JsonSchema;
-use process_hub_admin::gateway::{Endpoint, Fallback, Field, Public, schemars};
+use process_hub_admin::gateway::{Endpoint, Field, Public, schemars};
 use process_hub_client::{Call, Kind, Query};
 use process_hub_durable::store::Memory;
 use process_hub_typed::ChildError;

@@ -16,11 +16,11 @@ use serde_json::Value;
 
 use crate::durable::answers::{Answer, bad_prefix, failed, ok};
 use crate::durable::archive::{for_import, records};
+use crate::durable::idempotency::idempotency_key;
 use crate::durable::params::{ChildPath, KindPath, durables};
 use crate::http::body::{Batch, LimitedJson, Message};
 use crate::http::error::ApiError;
 use crate::http::handler::{delete, get, post};
-use crate::http::idempotency::idempotency_key;
 use crate::http::params::{child_id, wait_of};
 use crate::http::trace::continue_trace;
 use crate::reports::explain::explain_child;

@@ -6,7 +6,7 @@ use process_hub_typed::__private::layer::Symptom;
 
 use super::Level::{Error, Note, Warning};
 use super::ScopedFindings;
-use crate::shared::api::backup::Reason;
+use crate::shared::api::checkup::Reason;
 use crate::shared::api::checkup::{HubCheckupRow, RecentCalls, RecentWork};
 
 /// How late an alarm may be before that is reported. With S3, an alarm whose node has died can be a minute late.

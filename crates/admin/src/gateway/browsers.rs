@@ -30,7 +30,6 @@ pub(super) fn cors(origins: &[String]) -> Result<Option<CorsLayer>, GatewayError
 
 /// Parses one of [`Gateway::origins`](super::Gateway::origins). For `process-hub node`, which checks its settings before
 /// it has a hub.
-#[doc(hidden)]
 pub fn origin(text: &str) -> Result<HeaderValue, GatewayError> {
     let invalid = || GatewayError(format!("{text:?} is no origin: write it like `https://shop.example`, in ASCII"));
     normalize_origin(&text.to_ascii_lowercase())

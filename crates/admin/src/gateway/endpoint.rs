@@ -247,7 +247,7 @@ impl<T: JsonSchema> Field<T> {
 
 /// Lets generated code call these methods on any types. A method of the same name takes precedence if the types have
 /// its traits, and the build has its feature.
-#[doc(hidden)]
+#[allow(missing_docs, reason = "each method stands in for the one of its name")]
 pub trait Fallback: Sized {
     fn statuses(self) -> Self {
         self

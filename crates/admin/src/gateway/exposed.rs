@@ -17,7 +17,7 @@ use super::Verb;
 use super::calling::Operation;
 use super::endpoint::{Endpoint, Signature};
 use super::schema::Schema;
-use crate::routes::subscribe::durable_events;
+use crate::durable::events::durable_events;
 
 pub(super) type Follow =
     fn(Durables, ChildId, Option<EventId>) -> BoxFuture<'static, Result<BoxStream<'static, Event>, DurableError>>;

@@ -4,10 +4,10 @@
 
 mod access;
 mod body;
-mod browsers;
+pub(crate) mod browsers;
 mod calling;
 mod connections;
-mod endpoint;
+pub(crate) mod endpoint;
 mod error;
 mod exposed;
 mod limits;
@@ -33,10 +33,6 @@ use tokio::sync::watch;
 
 use self::access::Access;
 pub use self::access::{Grant, Tokens, Verb};
-#[doc(hidden)]
-pub use self::browsers::origin;
-#[doc(hidden)]
-pub use self::endpoint::Fallback;
 pub use self::endpoint::{Endpoint, Field};
 pub use self::error::GatewayError;
 use self::exposed::Route;

@@ -8,9 +8,10 @@ use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Hub;
 
 use crate::durable::answers::ok;
+use crate::durable::serving::unserved_code;
 use crate::http::error::ApiError;
 use crate::http::refusals::wrong_method;
-use crate::routes::probe::{Probes, leaving, unserved_code};
+use crate::routes::probe::{Probes, leaving};
 use crate::server::probe_requests::READY;
 
 /// Answers like the admin API's `/v1/ready/durable` without a token, but for one hub.

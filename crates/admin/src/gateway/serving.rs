@@ -28,8 +28,8 @@ use super::error::{SEE_DOCUMENT, failed};
 use super::exposed::{Follow, Route, Work};
 use super::limits::Quota;
 use super::{Grant, Limits, Verb, browsers, openapi};
+use crate::durable::idempotency::idempotency_key;
 use crate::http::error::ApiError;
-use crate::http::idempotency::idempotency_key;
 use crate::http::params::child_id;
 use crate::http::refusals::{SLASH_IN_ID_HINT, wrong_method};
 use crate::http::trace::continue_trace;
@@ -287,7 +287,7 @@ impl Service {
         let id = allowed_child(route, &grant, parts).await?;
         let held = (self.streams.take(&grant.principal)?, busy_guard(parts));
         let recheck = self.limits.recheck;
-        let after = crate::routes::subscribe::resumes_after(&parts.headers, after.as_deref())?;
+        let after = crate::durable::events::resumes_after(&parts.headers, after.as_deref())?;
         let events = follow(self.hub.durables(), id, after).await.map_err(failed)?;
         let events = events.take_until(async move {
             let _held = held;

@@ -5,7 +5,6 @@
 pub(crate) mod body;
 pub(crate) mod error;
 pub(crate) mod handler;
-pub(crate) mod idempotency;
 pub(crate) mod params;
 pub(crate) mod refusals;
 pub(crate) mod trace;

@@ -154,3 +154,9 @@ impl From<ResetError> for ApiError {
         Self::from_text(status, code, &why)
     }
 }
+
+pub(crate) fn no_store(hub: &str) -> ApiError {
+    let message = format!("hub `{hub}` has no durable children on this node");
+    // Error `no_store` (404): the hub has no store or no durable kind on this node
+    ApiError::not_found("no_store", message, "give the nodes a store, and register a durable kind")
+}

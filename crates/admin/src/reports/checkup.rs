@@ -1,28 +1,24 @@
 //! A node's report on itself.
-//!
-//! Each `Finding` comment generates a row of `docs/reference/findings.md`: see `cli/tests/guide/reference.rs`.
 
 use std::collections::BTreeMap;
 
 use process_hub_core::status::MemberState;
-use process_hub_durable::__private::{self, Workload};
-use process_hub_durable::{DurableHub, is_shard};
-use process_hub_typed::__private::layer::{Layer, Traffic};
+use process_hub_typed::__private::layer::{Layer, Traffic, is_shard};
 use process_hub_typed::{Hub, HubCheckup, NodeHandle, Runtime};
 
 use crate::http::error::ApiError;
 use crate::http::refusals::closed;
-use crate::reports::rows;
 use crate::reports::scan::scan;
 use crate::reports::traffic::Sum;
+use crate::reports::{durables, rows};
 use crate::shared::api::checkup::{
     CertificateRow, CheckupRow, HubCheckupRow, HubReport, NotReadyRow, RecentCalls, RecentWork, Report, millis, unix_ms,
 };
+use crate::shared::api::traffic::NodeWork;
 
 /// The recent calls of a quiet kind reach back until there are enough, or for two minutes.
 const MIN_RECENT_CALLS: u64 = 10;
 const MAX_PERIODS: usize = 24;
-const SHARDS_PER_KIND: usize = 256;
 
 pub(crate) async fn report(node: &NodeHandle) -> Result<Report, ApiError> {
     let hub = |hub: &Hub| HubReport {
@@ -71,7 +67,7 @@ pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiErro
 /// Counts the shards among the children that are down.
 async fn with_down_shards(mut row: HubCheckupRow, hub: Hub) -> Result<HubCheckupRow, ApiError> {
     if row.down_children > 0 {
-        let has_kinds = !hub.durables().kinds().is_empty();
+        let has_kinds = !durables::kinds(&hub).is_empty();
         let count = |layer: Layer| {
             let mut shards = 0;
             let others = layer.page(None, 1, |it| {
@@ -105,30 +101,17 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         message: why.to_string(),
         hint: rows::hint(why).to_owned(),
     });
-    let durables = hub.durables();
-
-    // In this order, a message never looks more overdue than it is old.
-    let overdue = durables.overdue();
-    let backlog = durables.backlog();
+    let mut durable = durables::checkup(hub);
 
     let layer = Layer::of(hub);
-    let store_failure = durables.store_failure();
     let mut symptoms = layer.vitals().symptoms(layer.now());
-
-    // Finding `store_down` (error): while a node's probe of the store fails. After a failed write, the probe writes too
-    symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));
-    symptoms.extend(__private::store_risks(&durables));
-
-    // Finding `store_bloated` (warning): while old versions pile up in [PostgreSQL](../durable/postgres.md#vacuum), or
-    //   in [SQLite's log](../durable/stores.md#sqlite)
-    symptoms.extend(durables.store_bloat().map(|bloat| bloat.symptom("store_bloated")));
+    symptoms.append(&mut durable.symptoms);
     HubCheckupRow {
         not_ready,
         first_start: hub.config().first_start,
         locks: checkup.locks,
         lost_states: checkup.lost_states,
         duplicates: checkup.duplicates,
-        shards: durables.kinds().len() * SHARDS_PER_KIND,
         down_children: checkup.down_children,
         down_shards: 0,
         down_child: checkup.down_child.map(|id| id.to_string()),
@@ -136,12 +119,6 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         crowded: checkup.crowded,
         many_forgotten: checkup.many_forgotten,
         options: layer.local_options(),
-        store_failure: store_failure.map(|error| error.to_string()),
-        lost_writes: durables.lost_writes().map(|error| error.to_string()),
-        overdue_ms: millis(overdue),
-        oldest_unsent_ms: millis(backlog.oldest_unsent),
-        parked_messages: backlog.parked,
-        maintenance: durables.maintenance().map(Into::into),
         symptoms,
         calls: layer
             .vitals()
@@ -149,7 +126,8 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
             .into_iter()
             .map(|(kind, it)| (kind, recent_calls(it)))
             .collect(),
-        work: __private::workloads(&durables).into_iter().map(recent_work).collect(),
+        work: durables::work(hub).into_iter().map(recent_work).collect(),
+        ..durable
     }
 }
 
@@ -160,7 +138,7 @@ fn recent_calls(traffic: Traffic) -> RecentCalls {
     RecentCalls { calls, errors, last_error: traffic.last_error }
 }
 
-fn recent_work(Workload { kind, sort, activity, traffic, waiting_ms, is_paused, .. }: Workload) -> RecentWork {
+fn recent_work(NodeWork { kind, sort, activity, traffic, waiting_ms, is_paused }: NodeWork) -> RecentWork {
     RecentWork {
         kind,
         sort,

@@ -4,7 +4,9 @@ use data_encoding::HEXLOWER;
 use process_hub_core::request::{Failure, StartResult, StopResult};
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata};
 use process_hub_core::status::Difference;
-use process_hub_typed::{ChildLookup, Hub};
+use process_hub_typed::__private::layer::is_shard;
+use process_hub_typed::{ChildLookup, Hub, Update};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use crate::shared::api::{
@@ -38,7 +40,7 @@ pub(crate) fn child(hub: &Hub, lookup: &ChildLookup, exact: bool) -> ChildRow {
 
     ChildRow {
         stale: lookup.stale,
-        is_shard: spec.is_some_and(process_hub_durable::is_shard),
+        is_shard: spec.is_some_and(is_shard),
         spec: spec.map(|spec| SpecRow {
             id: spec.id.to_string(),
             kind: spec.kind.to_string(),
@@ -124,6 +126,17 @@ fn failure(failure: &Failure) -> FailureRow {
         node: failure.node.as_ref().map(ToString::to_string),
         reason: failure.reason.to_string(),
     }
+}
+
+/// A stream that does not resume begins with a gap. A browser reconnects automatically, and would otherwise not learn
+/// that it has missed events.
+pub(crate) fn update_json<E: Serialize>(update: Update<E>) -> Value {
+    if let Update::Event(number, event) = update
+        && let Ok(event) = serde_json::to_value(&*event)
+    {
+        return json!({"number": number, "event": event});
+    }
+    json!({"gap": true})
 }
 
 #[cfg(test)]

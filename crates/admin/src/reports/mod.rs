@@ -4,6 +4,8 @@
 //! `services` answers them. This folder has no routes, and leaves all judgement to `findings`.
 
 pub(crate) mod checkup;
+#[cfg_attr(not(feature = "durable"), path = "no_durables.rs")]
+pub(crate) mod durables;
 pub(crate) mod encode;
 pub(crate) mod explain;
 pub(crate) mod instances;

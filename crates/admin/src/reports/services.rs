@@ -2,14 +2,12 @@
 
 use axum::body::Bytes;
 use process_hub_core::config::limits;
-use process_hub_durable::__private;
-use process_hub_durable::DurableHub;
 use process_hub_typed::__private::layer::{Layer, Traffic};
 use process_hub_typed::{ChildError, NodeHandle, Runtime};
 use serde::Serialize;
 
 use crate::reports::peers::{HANDOVER, INSTANCE, REPORT, STOPPING, TRAFFIC, WORK};
-use crate::reports::{checkup, explain, instances};
+use crate::reports::{checkup, durables, explain, instances};
 
 /// Makes the node's present hubs count their calls, and answer other nodes. It may be called again.
 pub fn answer_peers(node: &NodeHandle) {
@@ -54,9 +52,7 @@ fn traffic(layer: &Layer) -> Bytes {
 }
 
 fn work(layer: &Layer) -> Bytes {
-    json_within_limit(__private::workloads(&layer.hub().durables()), |all| {
-        all.iter_mut().filter_map(|it| it.traffic.as_mut()).collect()
-    })
+    json_within_limit(durables::work(layer.hub()), |all| all.iter_mut().filter_map(|it| it.traffic.as_mut()).collect())
 }
 
 /// A reply in JSON. If dozens of kinds are busy, their histories are cut to fit.

@@ -3,17 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use process_hub_durable::__private::Workload;
 use process_hub_typed::__private::layer::{Period, Traffic};
 
-use crate::shared::api::traffic::{BusyChild, KindTraffic, Point, WorkTraffic};
+use crate::shared::api::traffic::{BusyChild, KindTraffic, NodeWork, Point, WorkTraffic};
 
 const MAX_BUSIEST: usize = 10;
 
 /// Adds up the workloads of one kind, by sort and activity.
-pub(crate) fn add_up_work(workloads: Vec<Workload>) -> Vec<WorkTraffic> {
+pub(crate) fn add_up_work(workloads: Vec<NodeWork>) -> Vec<WorkTraffic> {
     let mut sorts = BTreeMap::<_, (Vec<Traffic>, u64, bool)>::new();
-    for Workload { sort, activity, traffic, waiting_ms, is_paused, .. } in workloads {
+    for NodeWork { sort, activity, traffic, waiting_ms, is_paused, .. } in workloads {
         let (nodes, longest_ms, paused) = sorts.entry((sort, activity)).or_default();
         nodes.extend(traffic);
         *longest_ms = waiting_ms.max(*longest_ms);

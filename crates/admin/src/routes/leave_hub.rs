@@ -8,11 +8,11 @@ use axum::http::StatusCode;
 use futures_util::future::join;
 use process_hub_core::__private::leave::drain::{Action, Census, DrainAndLeave, Drained, Obstacle};
 use process_hub_core::steering::SteerError as Why;
-use process_hub_durable::__private::Stopping;
 use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{Hub, LeaveHubError, Runtime, SteerError};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
+use crate::durable::attempts_end_within;
 use crate::http::error::ApiError;
 use crate::http::refusals::closed;
 use crate::shared::api::steering::LAST_STEP_OF_LEAVE;
@@ -78,11 +78,6 @@ async fn drain(hub: &Hub, limit: Duration) -> Result<Drained, ApiError> {
 async fn undrain(hub: &Hub) {
     // An undrain takes effect even if its save fails.
     let _ = hub.operator().undrain().await;
-}
-
-async fn attempts_end_within(hub: &Hub, limit: Duration) -> bool {
-    let Some(stopping) = Stopping::begin(hub) else { return true };
-    timeout(limit, stopping.attempts_end()).await.is_ok()
 }
 
 async fn try_leave(hub: &Hub, deadline: Duration, undrains: bool) -> Result<u64, LeaveHubError> {

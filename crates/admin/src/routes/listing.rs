@@ -5,12 +5,11 @@ use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use process_hub_core::spec::Role;
-use process_hub_durable::is_shard;
-use process_hub_typed::__private::layer::{Layer, RegistryPage, RegistryRow};
+use process_hub_typed::__private::layer::{Layer, RegistryPage, RegistryRow, is_shard};
 use process_hub_typed::{ChildId, ChildLookup, Hub, NodeHandle, NodeId};
 use serde::{Deserialize, Serialize};
 
-use crate::durable::children::starting_with;
+use crate::durable::starting_with;
 use crate::http::error::ApiError;
 use crate::http::params::{child_id, hub, node_id};
 use crate::reports::scan::scan;

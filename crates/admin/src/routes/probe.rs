@@ -13,12 +13,11 @@ use axum::extract::{Extension, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
-use process_hub_durable::{DurableError, DurableHub, ErrorKind};
 use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::{NodeHandle, NotReady, Runtime};
 use serde_json::json;
 
-use crate::durable::answers::failed;
+use crate::durable;
 use crate::http::error::ApiError;
 use crate::http::handler::get;
 use crate::reports::rows::{health_row, hint};
@@ -148,30 +147,13 @@ async fn durable(
     Extension(probes): Extension<Arc<Probes>>,
     marks: Extensions,
 ) -> Result<Response, ApiError> {
-    let status = StatusCode::SERVICE_UNAVAILABLE;
     if let Some((_, NotReady::Leaving)) = probes.why_not_ready(&node) {
         return Err(leaving());
     }
 
     check_has_hub(&node)?;
-    let Err(error) = node.hubs().iter().try_for_each(|hub| hub.durables().readiness()) else {
-        return Ok(ok_response(&node, &marks));
-    };
-    let code = unserved_code(&error);
-    Err(match marks.get::<Unauthenticated>() {
-        Some(_) => ApiError::new(status, code, "durable children are not served", "ask with the token for the cause"),
-        None => ApiError::from_text(status, code, &error),
-    })
-}
-
-pub(crate) fn unserved_code(error: &DurableError) -> &'static str {
-    // Error `unserved` (503): a shard of durable children has
-    //   [neither a host nor a stand-in](../durable/availability.md#the-probe)
-    if error.kind() == ErrorKind::Timeout {
-        "unserved"
-    } else {
-        failed(error.clone()).code()
-    }
+    durable::check_served(&node, marks.get::<Unauthenticated>().is_none())?;
+    Ok(ok_response(&node, &marks))
 }
 
 pub(crate) fn leaving() -> ApiError {

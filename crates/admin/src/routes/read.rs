@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use process_hub_core::id::ChildId;
-use process_hub_typed::__private::layer::RegistryRow;
+use process_hub_typed::__private::layer::{RegistryRow, is_shard};
 use process_hub_typed::{ChildLookup, Hub, NodeHandle, NotReady};
 use serde::Deserialize;
 
@@ -76,7 +76,7 @@ pub(crate) async fn registry(
     let exact = page.exact;
     // An export omits shards (the ordinary children that host durable children), because nodes create the shards for
     // their own store themselves.
-    let filter = move |row: RegistryRow<'_>| !(exact && row.spec().is_some_and(process_hub_durable::is_shard));
+    let filter = move |row: RegistryRow<'_>| !(exact && row.spec().is_some_and(is_shard));
     let page = scan(hub.clone(), move |layer| layer.page(after.as_ref(), limit, filter)).await?;
     Ok(json_body(hub, page.children, exact))
 }

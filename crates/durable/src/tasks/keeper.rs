@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use process_hub_typed::__private::layer::{STORE_LABEL_PREFIX, is_shard};
 use process_hub_typed::core::spec::Labels;
 use process_hub_typed::{ChildId, ChildSpec, NotReady, Runtime, Trouble};
 
@@ -24,7 +25,6 @@ use crate::machine::Maintenance;
 use crate::store::StoreId;
 
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
-const PREFIX: &str = "store:";
 
 /// The shards of this node's kinds that are not declared for this node's store.
 #[derive(Default)]
@@ -37,16 +37,7 @@ struct Survey {
 }
 
 pub(super) fn label(store: StoreId, kind: &str) -> String {
-    format!("{PREFIX}{store}:{kind}")
-}
-
-pub(crate) fn is_store_label(label: &str) -> bool {
-    label.starts_with(PREFIX)
-}
-
-/// Whether this is the label of a kind, for any store.
-pub(crate) fn is_label_of(label: &str, kind: &str) -> bool {
-    is_store_label(label) && label.rsplit(':').next() == Some(kind)
+    format!("{STORE_LABEL_PREFIX}{store}:{kind}")
 }
 
 pub(super) async fn start_keepers(node: &DurableLayer) {
@@ -297,7 +288,7 @@ fn other_store(shard: &ChildSpec, own: StoreId) -> DurableError {
     let theirs = shard
         .requires
         .iter()
-        .find_map(|label| label.strip_prefix(PREFIX)?.split(':').next());
+        .find_map(|label| label.strip_prefix(STORE_LABEL_PREFIX)?.split(':').next());
     let text = match theirs {
         Some(theirs) => format!(
             "the hub keeps its durable children in store {theirs}, and this node has store {own}: give it the store of the \
@@ -307,12 +298,4 @@ fn other_store(shard: &ChildSpec, own: StoreId) -> DurableError {
     };
 
     DurableError::new(ErrorKind::OtherStore, text)
-}
-
-/// Whether a child of the hub is a shard, which hosts durable children of one kind. Nodes declare shards automatically,
-/// so an export of the hub's children leaves them out.
-#[must_use]
-pub fn is_shard(spec: &ChildSpec) -> bool {
-    spec.requires.iter().any(|label| is_label_of(label, spec.kind.as_str()))
-        && spec.id.as_str().starts_with(&format!("{}.shard.", spec.kind))
 }

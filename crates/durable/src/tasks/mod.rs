@@ -21,12 +21,12 @@ mod state;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use keeper::is_shard;
-pub(crate) use keeper::{is_label_of, is_store_label};
 #[cfg(feature = "json")]
 pub(crate) use kinds::JsonRequest;
 pub(crate) use kinds::{AnyKind, Payload, SHORTEST_KEYS, Typed, read_state, run};
+pub use process_hub_typed::__private::layer::is_shard;
 use process_hub_typed::__private::layer::{Callback, Layer, Scope, current_trace};
+pub(crate) use process_hub_typed::__private::layer::{is_label_of, is_store_label};
 use process_hub_typed::{ChildId, IdError, Responder, Runtime};
 pub(crate) use reader::Reader;
 pub(crate) use setup::{Setup, is_name};

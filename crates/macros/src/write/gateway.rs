@@ -82,7 +82,7 @@ pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         items.extend(quote! {
             impl ::process_hub::gateway::Public for #ty #bound {
                 fn endpoints(__exposed: ::process_hub::gateway::Exposed<Self>) -> ::process_hub::gateway::Exposed<Self> {
-                    use ::process_hub::gateway::Fallback as _;
+                    use ::process_hub::admin::__private::Fallback as _;
                     #(#endpoints)*
                     __exposed
                 }

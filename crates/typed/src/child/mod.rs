@@ -1,5 +1,7 @@
 //! The trait that users implement: a child, as a typed server with asynchronous callbacks.
 
+#[cfg(feature = "json")]
+pub(crate) mod any_json;
 pub(crate) mod clock;
 pub(crate) mod codec;
 pub(crate) mod context;
@@ -11,6 +13,7 @@ pub(crate) mod messages;
 pub(crate) mod moment;
 pub(crate) mod reflect;
 pub(crate) mod resources;
+pub(crate) mod shards;
 pub(crate) mod spec;
 pub(crate) mod state;
 pub(crate) mod unread;

@@ -5,16 +5,8 @@ use process_hub_durable::backup::{Maintenance, VersionPage};
 use serde::{Deserialize, Serialize};
 
 use super::ErrorRow;
+pub use super::checkup::Reason;
 use super::durable::RecordRow;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Reason {
-    Backup,
-    Restore,
-    Moved,
-    Held,
-}
 
 impl From<Reason> for Maintenance {
     fn from(reason: Reason) -> Self {

@@ -7,7 +7,6 @@ use std::time::{Duration, SystemTime};
 use process_hub_typed::__private::layer::Symptom;
 use serde::{Deserialize, Serialize};
 
-use super::backup::Reason;
 use super::steering::{SettingsRow, SteeringRow};
 use super::{Health, HubRow, MemberRow};
 
@@ -119,6 +118,16 @@ pub struct HubCheckupRow {
     pub calls: BTreeMap<String, RecentCalls>,
     /// Its turns, alarms and attempts of the last seconds.
     pub work: Vec<RecentWork>,
+}
+
+/// The reason of a maintenance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    Backup,
+    Restore,
+    Moved,
+    Held,
 }
 
 /// One sort of a durable kind's work.

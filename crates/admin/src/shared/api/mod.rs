@@ -1,9 +1,13 @@
 //! The JSON of the admin API, as its server writes it and its client reads it.
 
+#[cfg(feature = "durable")]
 pub mod activities;
+#[cfg(feature = "durable")]
 pub mod backup;
 pub mod checkup;
+#[cfg(feature = "durable")]
 pub mod durable;
+#[cfg(feature = "durable")]
 pub mod inbox;
 pub mod quorum;
 pub mod steering;

@@ -1,5 +1,6 @@
 //! The JSON of `GET /v1/hubs/{hub}/traffic`.
 
+use process_hub_typed::__private::layer::Traffic;
 use serde::{Deserialize, Serialize};
 
 /// The calls that the hub's nodes have made lately.
@@ -39,6 +40,18 @@ pub struct WorkTraffic {
     pub waiting_ms: u64,
     pub paused: bool,
     pub last_error: Option<String>,
+}
+
+/// One sort of a kind's work on one node, as that node reports it to the others.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct NodeWork {
+    pub(crate) kind: String,
+    pub(crate) sort: String,
+    pub(crate) activity: Option<String>,
+    /// `None` if none has ended lately.
+    pub(crate) traffic: Option<Traffic>,
+    pub(crate) waiting_ms: u64,
+    pub(crate) is_paused: bool,
 }
 
 /// Calls and errors a second, and the latency if there were calls.

@@ -9,7 +9,6 @@ use litemap::LiteMap;
 use process_hub_typed::__private::layer::Layer;
 use process_hub_typed::Runtime;
 use process_hub_typed::core::Time;
-use process_hub_typed::core::Time;
 use process_hub_typed::core::hashing::stable_hash;
 use process_hub_typed::core::status::{MemberInfo, MemberState};
 use tokio::sync::Notify;
