@@ -73,8 +73,12 @@ impl OwedAcks {
     fn take_piggybacked(&mut self, peers: &mut Peers) -> Vec<WireAck> {
         let mut carried = Vec::new();
         self.deferred.retain(|node| {
-            let channel = peers.channel_mut(node).filter(|_| carried.len() < MAX_PIGGYBACKED_ACKS);
-            let Some((epoch, number)) = channel.and_then(|channel| channel.take_piggyback_ack()) else { return true };
+            let Some(channel) = peers.channel_mut(node) else { return true };
+            if carried.len() >= MAX_PIGGYBACKED_ACKS {
+                return true;
+            }
+
+            let Some((epoch, number)) = channel.take_piggyback_ack() else { return true };
             carried.push(WireAck { to: node.clone(), epoch, number });
             false
         });
@@ -89,15 +93,15 @@ impl OwedAcks {
         now: Time,
         own: &StreamedState<'_>,
         peers: &mut Peers,
-        all: &mut [(Batch, usize)],
+        batches: &mut [(Batch, usize)],
         awaited: bool,
     ) {
         // Under gossip the sender soon sends a batch directly to each member that has not acknowledged it.
         if !own.config.synchronization.passes_on() {
-            if let [(batch, bytes)] = all {
-                batch.prompt = prompt_members(now, own, peers, (batch, *bytes), awaited);
+            if let [(batch, bytes)] = batches {
+                batch.prompt = prompt_members(now, own, peers, batch, *bytes, awaited);
             }
-            if let Some((last, _)) = all.last_mut() {
+            if let Some((last, _)) = batches.last_mut() {
                 last.acks = self.take_piggybacked(peers);
             }
         }
@@ -120,18 +124,25 @@ fn prompt_members(
     now: Time,
     own: &StreamedState<'_>,
     peers: &Peers,
-    (batch, bytes): (&Batch, usize),
+    batch: &Batch,
+    bytes: usize,
     awaited: bool,
 ) -> Prompt {
     let is_steady = own.phase == Phase::Ready && own.view.is_complete();
-    let has_room = || peers.values().all(|peer| peer.channel.can_wait_for_ack(bytes));
-    if !is_steady || !has_only_routine_changes(batch) || !has_room() || (awaited && own.quorum.is_leased()) {
+    if !is_steady || !has_only_routine_changes(batch) {
+        return Prompt::All;
+    }
+
+    let can_all_wait = peers.values().all(|peer| peer.channel.can_wait_for_ack(bytes));
+    let is_awaited_under_lease = awaited && own.quorum.is_leased();
+    if !can_all_wait || is_awaited_under_lease {
         return Prompt::All;
     }
     if !awaited {
         return Prompt::Nobody;
     }
 
+    // One other member is enough for the caller, so only the quickest is asked.
     let ready = peers
         .values()
         .filter(|peer| peer.phase() == Some(Phase::Ready) && own.view.has_member(&peer.member));
@@ -143,7 +154,8 @@ fn prompt_members(
 fn has_only_routine_changes(batch: &Batch) -> bool {
     let routine = batch.starts.len() + batch.rows.len() + batch.gone.len();
     let announces = batch.phase.is_some() || batch.installed.is_some() || batch.attributes.is_some();
-    routine > 0 && routine == batch.changes() && !announces && batch.pause.is_none()
+    let has_other_changes = routine != batch.changes() || announces || batch.pause.is_some();
+    routine > 0 && !has_other_changes
 }
 
 /// How long a peer takes to acknowledge a batch at once.
@@ -154,23 +166,33 @@ pub(super) struct RoundTrip {
     pub(super) last: Duration,
     /// The lowest measurement, which is the share of the network.
     min: Option<Duration>,
-    /// The stream position of the batch that is being timed, and when it was sent.
-    timed_batch: Option<((u32, u64), Time)>,
+    timed_batch: Option<TimedBatch>,
+}
+
+/// The batch whose acknowledgement gives the next measurement.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct TimedBatch {
+    /// The epoch of the stream, and the batch's number in it.
+    position: (u32, u64),
+    sent_at: Time,
 }
 
 impl RoundTrip {
     pub(super) fn sent(&mut self, now: Time, position: (u32, u64)) {
-        self.timed_batch.get_or_insert((position, now));
+        self.timed_batch.get_or_insert(TimedBatch { position, sent_at: now });
     }
 
-    /// One late answer only about doubles the estimate: a peer that looks slow is seldom asked again.
     pub(super) fn acknowledged(&mut self, now: Time, position: (u32, u64)) {
-        if let Some((_, sent)) = self.timed_batch.take_if(|(timed, _)| *timed <= position) {
-            let most = self.smoothed.map_or(Duration::MAX, |took| took * 2 + Duration::from_millis(1));
-            self.last = now.since(sent);
-            self.min = Some(self.min.map_or(self.last, |least| least.min(self.last)));
-            self.smoothed = Some(self.last.min(most));
-        }
+        let Some(timed) = self.timed_batch.take_if(|timed| timed.position <= position) else { return };
+        let took = now.since(timed.sent_at);
+        self.last = took;
+        self.min = Some(self.min.map_or(took, |least| least.min(took)));
+
+        // One late answer only about doubles the estimate: a peer that looks slow is seldom asked again.
+        let most = self
+            .smoothed
+            .map_or(Duration::MAX, |before| before * 2 + Duration::from_millis(1));
+        self.smoothed = Some(took.min(most));
     }
 
     /// The time in which an idle peer acknowledges any batch.
@@ -180,9 +202,7 @@ impl RoundTrip {
 
     /// The estimate grows while the peer is silent.
     pub(super) fn estimate(&self, now: Time) -> Duration {
-        self.timed_batch
-            .map(|(_, sent)| now.since(sent))
-            .max(self.smoothed)
-            .unwrap_or_default()
+        let silence = self.timed_batch.map(|timed| now.since(timed.sent_at));
+        silence.max(self.smoothed).unwrap_or_default()
     }
 }

@@ -22,7 +22,12 @@ impl Membership {
     /// Installs and announces a new view if the members have changed, or if rebalancing was paused or resumed. Repeats
     /// as long as the new view locks or unlocks the hub.
     pub(crate) fn refresh_view(&mut self, update: &mut Update<'_, '_>) {
-        while self.install_view(update) && self.apply_quorum_verdict(update) {}
+        while self.install_view(update) {
+            let has_lock_changed = self.apply_quorum_verdict(update);
+            if !has_lock_changed {
+                break;
+            }
+        }
     }
 
     /// Re-evaluates the quorum, and refreshes the view if the hub locks or unlocks. Called first in each step, and
@@ -55,11 +60,17 @@ impl Membership {
         }
 
         let previous_ring = self.topology.view.ring().clone();
-        let span = (update.step.now, update.step.now + self.barrier_timeout());
+        let now = update.step.now;
+        let deadline = now + self.barrier_timeout();
         let stage = self.join_stage();
-        self.topology
-            .view
-            .install_next(span, &self.config, &self.topology.peers, members, &self.pause, stage);
+        self.topology.view.install_next(
+            (now, deadline),
+            &self.config,
+            &self.topology.peers,
+            members,
+            &self.pause,
+            stage,
+        );
         update.push_fact(Fact::ViewInstalled { previous_ring, has_lost_member: !lost.is_empty() });
         self.note_members(update, &lost);
 
@@ -216,14 +227,12 @@ impl Membership {
 
     /// Whether the view is incomplete although all its members have marked it.
     pub(crate) fn awaits_confirmation(&self) -> bool {
-        !self.topology.view.is_complete()
-            && self.topology.view.claim_cursor().is_none()
-            && self
-                .topology
-                .view
-                .awaited_members(&self.topology.peers, &self.settings)
-                .next()
-                .is_none()
+        let view = &self.topology.view;
+        if view.is_complete() || view.claim_cursor().is_some() {
+            return false;
+        }
+
+        view.awaited_members(&self.topology.peers, &self.settings).next().is_none()
     }
 
     /// Completes the view. Returns the hash ranges of the children whose owners may have changed.
@@ -316,6 +325,7 @@ impl Membership {
         self.refresh_view(update);
     }
 
+    /// Pauses or resumes rebalancing on all members.
     pub(crate) fn set_pause(&mut self, update: &mut Update<'_, '_>, paused: bool) {
         if self.is_paused() == paused {
             return;
@@ -329,7 +339,8 @@ impl Membership {
     /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
     /// once, since its author may fail before it reaches all.
     pub(super) fn apply_pause(&mut self, update: &mut Update<'_, '_>, pause: Pause) -> bool {
-        if pause.version >= PAUSE_VERSION_END || self.pause.as_ref().is_some_and(|known| *known >= pause) {
+        let is_outdated = self.pause.as_ref().is_some_and(|known| *known >= pause);
+        if is_outdated || pause.version >= PAUSE_VERSION_END {
             return false;
         }
 

@@ -58,11 +58,15 @@ impl Settings {
             let pins_fallbacks = is_next && (obeys || hello.phase == Phase::Joining);
             return (Some(SettingsSwitch { agreed: theirs, config, pins_fallbacks }), differences);
         }
+
         let mut merged = self.agreed.clone();
         if is_same {
             merged.inherit_orders(&theirs);
         }
-        ((merged != self.agreed).then(|| SettingsSwitch::new(merged, current)), differences)
+
+        let has_new_orders = merged != self.agreed;
+        let switch = has_new_orders.then(|| SettingsSwitch::new(merged, current));
+        (switch, differences)
     }
 
     /// Until any member has been ready, proposes this node's wish if more nodes wish for those settings than for the
@@ -191,6 +195,7 @@ impl Settings {
         next
     }
 
+    /// The switch to `next`. `None` unless its generation is later than the present one.
     pub(super) fn write_generation(&self, next: Agreement, config: HubConfig) -> Option<SettingsSwitch> {
         let config = next.shared.applied_to(&self.configured, &config).unwrap_or(config);
         (next.generation > self.agreed.generation).then_some(SettingsSwitch {

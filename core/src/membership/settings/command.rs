@@ -38,22 +38,27 @@ impl Settings {
 
         // Skip an order that changes nothing: it would raise the generation, and so make this node's settings outrank
         // those of others.
-        let wanted = SharedValues::of(&config);
-        let differs = |shared: &SharedValues| shared.get(name) != wanted.get(name);
-        let Settings { agreed, wished_shared: wished, .. } = self;
-        if differs(&agreed.shared)
-            || differs(wished)
-            || !peers_with(&topology.peers, |terms| differs(&terms.wished)).is_empty()
-        {
-            let mut next = self.next_generation(quorum, &config);
-            next.ordered_setting = Some(name.into());
-            for configured in &self.configured_values(&topology.peers, name) {
-                next.begin_order(name, configured);
-            }
-            return Ok(self.write_generation(next, config));
+        if self.is_unanimous(&topology.peers, name, &SharedValues::of(&config)) {
+            return Ok(None);
         }
 
-        Ok(None)
+        let mut next = self.next_generation(quorum, &config);
+        next.ordered_setting = Some(name.into());
+        for configured in &self.configured_values(&topology.peers, name) {
+            next.begin_order(name, configured);
+        }
+
+        Ok(self.write_generation(next, config))
+    }
+
+    /// Whether the setting `name` has its `wanted` value already, and this node and its peers all wish for that value.
+    fn is_unanimous(&self, peers: &Peers, name: &str, wanted: &SharedValues) -> bool {
+        let differs = |shared: &SharedValues| shared.get(name) != wanted.get(name);
+        if differs(&self.agreed.shared) || differs(&self.wished_shared) {
+            return false;
+        }
+
+        peers_with(peers, |terms| differs(&terms.wished)).is_empty()
     }
 
     /// Withdraws the operator's order for a setting, so that the members ask for their configured values again.
@@ -94,47 +99,53 @@ impl Settings {
         topology: &Topology,
         quorum: &Quorum,
     ) -> Option<SettingsSwitch> {
-        let Settings { agreed, overridden, .. } = self;
-        let is_outdated = agreed.generation < self.restored_generation();
-        if !is_outdated && agreed.orders.names().next().is_none() {
+        let is_outdated = self.agreed.generation < self.restored_generation();
+        let needless = self.needless_orders(current, topology, quorum);
+        let has_reason = is_outdated || !needless.is_empty();
+        if !has_reason || self.wish_hindrance(current, topology, quorum).is_some() {
             return None;
         }
 
-        let is_needless = |name: &&SmolStr| {
-            overridden.iter().all(|(other, _)| other != *name)
-                && self
-                    .configured_values(&topology.peers, name)
-                    .iter()
-                    .all(|value| Some(value) == agreed.shared.get(name))
-                && self.switch_hindrance(topology, quorum, current).is_none()
-        };
-
-        let needless: Vec<SmolStr> = agreed.orders.names().filter(is_needless).cloned().collect();
-        if (is_outdated || !needless.is_empty()) && self.wish_hindrance(current, topology, quorum).is_none() {
-            let mut next = self.next_generation(quorum, current);
-            if needless.is_empty() {
-                // Use the disk's generation, not the one after it: this node may be cut off, and must then yield to the
-                // members that have that generation.
-                next.generation = self.restored_generation();
-            }
-
-            for name in &needless {
-                next.orders.remove(name);
-            }
-            return self.write_generation(next, current.clone());
+        let mut next = self.next_generation(quorum, current);
+        if needless.is_empty() {
+            // Use the disk's generation, not the one after it: this node may be cut off, and must then yield to the
+            // members that have that generation.
+            next.generation = self.restored_generation();
+        }
+        for name in &needless {
+            next.orders.remove(name);
         }
 
-        None
+        self.write_generation(next, current.clone())
+    }
+
+    /// The settings whose orders can end now, because all members are configured with the ordered value.
+    fn needless_orders(&self, current: &HubConfig, topology: &Topology, quorum: &Quorum) -> Vec<SmolStr> {
+        let mut needless = Vec::new();
+        for name in self.agreed.orders.names() {
+            let overrides_this_node = self.overridden.iter().any(|(overridden, _)| overridden == name);
+            if overrides_this_node {
+                continue;
+            }
+
+            let ordered = self.agreed.shared.get(name);
+            let configured = self.configured_values(&topology.peers, name);
+            let is_configured_everywhere = configured.iter().all(|value| Some(value) == ordered);
+            if is_configured_everywhere && self.switch_hindrance(topology, quorum, current).is_none() {
+                needless.push(name.clone());
+            }
+        }
+
+        needless
     }
 
     /// The values of a setting with which this node and its peers are configured.
     fn configured_values(&self, peers: &Peers, name: &str) -> Vec<SmolStr> {
         let peers = peers.accepted();
         let theirs = peers.filter_map(|peer| peer.settings.as_ref()?.configured(name));
-        let Settings { overridden, wished_shared: wished, configured, .. } = self;
-        let mine = super::configured_value(overridden, wished, name)
+        let mine = super::configured_value(&self.overridden, &self.wished_shared, name)
             .cloned()
-            .or_else(|| configured.value_of(name));
+            .or_else(|| self.configured.value_of(name));
         theirs.cloned().chain(mine).collect()
     }
 }

@@ -14,6 +14,7 @@ const BACKLOG_BYTES: usize = 1_024;
 /// Decides whether the peer of one link needs a sign of life. A `stall` is the time since the node's loop last ran.
 #[derive(Debug, Default)]
 pub struct Pulse {
+    /// The bytes that were read since the last write.
     unanswered_bytes: usize,
     /// A peer that has pinged once asks whenever it needs a sign of life.
     peer_pings: bool,
@@ -48,22 +49,23 @@ impl Pulse {
     /// after which the node ends its periodic keep-alives.
     pub fn answer_pings(&mut self, packets: &mut Vec<Packet>, stall: impl FnOnce() -> Duration) -> bool {
         let is_ping = |packet: &Packet| matches!(packet.0, Message::Ping);
-        let answers = packets.iter().any(is_ping) && stall() < MAX_STALL;
-        if answers {
-            if self.peer_pings {
-                packets.retain(|packet| !is_ping(packet));
-            }
-            self.peer_pings = true;
+        if !packets.iter().any(is_ping) || stall() >= MAX_STALL {
+            return false;
         }
 
-        answers
+        if self.peer_pings {
+            packets.retain(|packet| !is_ping(packet));
+        }
+        self.peer_pings = true;
+        true
     }
 
     /// Whether to send a keep-alive. The driver asks once in each keep-alive `period`.
     #[must_use]
     pub fn needs_keepalive(&self, stall: Duration, period: Duration) -> bool {
         let may_miss_ping = self.is_reader_blocked || self.unanswered_bytes >= BACKLOG_BYTES;
-        stall < MAX_STALL && (may_miss_ping || (stall >= period && !self.peer_pings))
+        let is_node_keepalive_late = stall >= period && !self.peer_pings;
+        stall < MAX_STALL && (may_miss_ping || is_node_keepalive_late)
     }
 }
 
