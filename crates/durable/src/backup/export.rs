@@ -18,10 +18,11 @@ const PAGE_BYTES: usize = 4 << 20;
 const PAGE_IDS: usize = 1_024;
 /// How many records a page loads before it knows their sizes.
 const FIRST_BATCH: usize = 4;
-/// The children of a batch share this many reads. Each read takes this many rows of a child, until the child has this many
-/// bytes. A larger child is read alone.
+/// How many reads the children of a batch share.
 const SHARED_READS: usize = 4;
+/// How many rows of each child a shared read takes.
 const SHARED_ROWS: usize = 256;
+/// A child with more bytes than this is read alone.
 const SHARED_BYTES: usize = PAGE_BYTES / BATCH;
 /// How often the rows of a child are read, if it changes each time.
 const ATTEMPTS: usize = 32;
@@ -57,6 +58,36 @@ pub struct VersionPage {
 /// An export continues after this child, or at the mark within it.
 #[derive(Serialize, Deserialize)]
 struct Cursor(ChildId, Option<Mark>);
+
+impl Cursor {
+    fn encoded(id: &ChildId, mark: Option<Mark>) -> Bytes {
+        encode_value(&Self(id.clone(), mark))
+    }
+}
+
+/// One exported record of a child.
+struct ChildRecord {
+    version: Version,
+    bytes: Bytes,
+    /// Where the child's next record begins. `None` in its last one.
+    rest: Option<Mark>,
+}
+
+impl RecordPage {
+    fn push(&mut self, kind: &str, id: &ChildId, record: &ChildRecord) {
+        self.records.push((id.clone(), seal(kind, id.as_str(), &record.bytes)));
+
+        // A child counts once in the digest, however many records it has.
+        if record.rest.is_none() {
+            self.digest = self.digest.wrapping_add(digest(id, record.version));
+        }
+    }
+
+    fn push_unreadable(&mut self, id: &ChildId, version: Version) {
+        self.unreadable.push(id.clone());
+        self.digest = self.digest.wrapping_add(digest(id, version));
+    }
+}
 
 fn digest(id: &ChildId, version: Version) -> u64 {
     stable_hash(&[&version.0, id.as_str().as_bytes()].concat())
@@ -96,57 +127,64 @@ impl Archive {
         self.require_kind(kind).await?;
 
         let (ListPage { ids, next }, mut mark) = match cursor {
+            // The rest of a child has a page to itself.
             Some(Cursor(id, Some(mark))) => (ListPage { ids: vec![id.clone()], next: Some(id) }, Some(mark)),
             cursor => (self.list(kind, cursor.as_ref().map(|Cursor(id, _)| id), PAGE_IDS).await?, None),
         };
+
+        let is_late = self.timer();
         let mut page = RecordPage::default();
         let mut bytes = 0;
-        let is_late = self.timer();
-        let cursor = |id: &ChildId, mark| Some(encode_value(&Cursor(id.clone(), mark)));
-        let mut unread = ids.as_slice();
         let mut largest = 0;
+        let mut unread = ids.as_slice();
         while !unread.is_empty() {
-            let (ids, later) = unread.split_at(batch_len(bytes, largest).min(unread.len()));
+            let (batch, later) = unread.split_at(batch_len(bytes, largest).min(unread.len()));
             unread = later;
 
-            let loaded = self.load(kind, ids).await?;
+            let loaded = self.load(kind, batch).await?;
             let small = if mark.is_none() {
-                self.small_records(kind, ids, &loaded).await?
+                self.small_records(kind, batch, &loaded).await?
             } else {
                 vec![None]
             };
 
-            for ((id, found), small) in ids.iter().zip(loaded).zip(small) {
-                let unbegun = found.as_ref().filter(|_| mark.is_none()).map(|(version, _)| *version);
-                let is_alone = small.is_none();
-                let read = match unbegun.zip(small) {
-                    Some((version, record)) => Ok(Some((version, record, None))),
-                    None => self.next_record(kind, id, found, mark.take()).await,
-                };
-                if let (Some(version), Err(ErrorKind::Unreadable)) =
-                    (unbegun, read.as_ref().map_err(DurableError::kind))
-                {
-                    page.unreadable.push(id.clone());
-                    page.digest = page.digest.wrapping_add(digest(id, version));
-                    continue;
-                }
-
-                let Some((version, record, rest)) = read.map_err(|error| error.about(kind, id.as_str()))? else {
-                    continue;
+            for ((id, found), small) in batch.iter().zip(loaded).zip(small) {
+                let version = found.as_ref().map(|(version, _)| *version);
+                let is_begun = mark.is_some();
+                let is_read_alone = small.is_none();
+                let read = match (version, small) {
+                    (Some(version), Some(bytes)) => Ok(Some(ChildRecord { version, bytes, rest: None })),
+                    _ => self.next_record(kind, id, found, mark.take()).await,
                 };
 
-                bytes += record.len();
-                largest = record.len().max(largest);
-                page.records.push((id.clone(), seal(kind, id.as_str(), &record)));
-                page.digest = page.digest.wrapping_add(if rest.is_none() { digest(id, version) } else { 0 });
+                let record = match (read, version) {
+                    (Ok(Some(record)), _) => record,
+                    // The child was erased after the listing.
+                    (Ok(None), _) => continue,
+                    // A child cannot be left out once an earlier page has a part of it.
+                    (Err(error), Some(version)) if error.kind() == ErrorKind::Unreadable && !is_begun => {
+                        page.push_unreadable(id, version);
+                        continue;
+                    }
+                    (Err(error), _) => return Err(error.about(kind, id.as_str())),
+                };
 
-                if rest.is_some() || bytes >= PAGE_BYTES || (is_alone || ids.last() == Some(id)) && is_late() {
-                    return Ok(RecordPage { next: cursor(id, rest), ..page });
+                bytes += record.bytes.len();
+                largest = largest.max(record.bytes.len());
+                page.push(kind, id, &record);
+
+                // The batch's small records are read already, so a late page does not end between them.
+                let may_end_late = is_read_alone || batch.last() == Some(id);
+                let is_full = record.rest.is_some() || bytes >= PAGE_BYTES;
+                if is_full || (may_end_late && is_late()) {
+                    page.next = Some(Cursor::encoded(id, record.rest));
+                    return Ok(page);
                 }
             }
         }
 
-        Ok(RecordPage { next: next.and_then(|id| cursor(&id, None)), ..page })
+        page.next = next.map(|id| Cursor::encoded(&id, None));
+        Ok(page)
     }
 
     /// One page of the ids of a kind that follow `after`, with a digest of their versions. If the digest of all pages
@@ -164,10 +202,10 @@ impl Archive {
         let is_late = self.timer();
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
-                page.digest = page
-                    .digest
-                    .wrapping_add(found.as_ref().map_or(0, |(version, _)| digest(id, *version)));
-                page.ids.extend(found.map(|_| id.clone()));
+                if let Some((version, _)) = found {
+                    page.digest = page.digest.wrapping_add(digest(id, version));
+                    page.ids.push(id.clone());
+                }
             }
 
             if is_late() {
@@ -190,8 +228,10 @@ impl Archive {
                     .plain_record(kind, id, found)
                     .await
                     .map_err(|error| error.about(kind, id.as_str()))?;
-                bytes += record.as_ref().map_or(0, Bytes::len);
-                page.records.extend(record.map(|record| (id.clone(), record)));
+                if let Some(record) = record {
+                    bytes += record.len();
+                    page.records.push((id.clone(), record));
+                }
 
                 if bytes >= PAGE_BYTES || is_late() {
                     return Ok(ExportPage { next: Some(id.clone()), ..page });
@@ -218,25 +258,31 @@ impl Archive {
             let (Some((version, body)), Some(head)) = (found, head) else { continue };
             if head.is_whole() {
                 records[at] = Some(body.clone());
-            } else {
-                open.extend(Collector::new(terms, (*version, head), Mark::first(*version)).map(|it| (at, it)));
+            } else if let Some(collector) = Collector::new(terms, (*version, head), Mark::first(*version)) {
+                open.push((at, collector));
             }
         }
 
         let Some(store) = self.store.rows() else { return Ok(records) };
+
+        // The last round reads nothing. It only finishes the children that the round before has completed.
         for round in 0..=SHARED_READS {
             let mut reading = Vec::new();
             let mut reads = Vec::new();
             for (at, mut collector) in open.drain(..) {
-                match collector.read(&self.key(kind, &ids[at])) {
-                    Some(_) if round == SHARED_READS || collector.bytes() >= SHARED_BYTES => {}
-                    Some(read) => {
-                        reads.push(RowRead { limit: SHARED_ROWS, value_bytes: Some(SHARED_BYTES), ..read });
-                        reading.push((at, collector));
+                let Some(read) = collector.read(&self.key(kind, &ids[at])) else {
+                    let part = collector.finish();
+                    let is_whole_child = part.head().is_some();
+                    if is_whole_child {
+                        records[at] = Some(part.encode());
                     }
-                    None => {
-                        records[at] = Some(collector.finish()).filter(|it| it.head().is_some()).map(|it| it.encode())
-                    }
+                    continue;
+                };
+
+                let is_small = round < SHARED_READS && collector.bytes() < SHARED_BYTES;
+                if is_small {
+                    reads.push(RowRead { limit: SHARED_ROWS, value_bytes: Some(SHARED_BYTES), ..read });
+                    reading.push((at, collector));
                 }
             }
 
@@ -246,41 +292,48 @@ impl Archive {
 
             let pages = one_each(self.ask(store.read(&reads)).await?, reads.len())?;
             for (((at, collector), read), page) in reading.into_iter().zip(&reads).zip(pages) {
-                open.extend(collector.with(read, page).map(|it| (at, it)));
+                if let Some(collector) = collector.with(read, page) {
+                    open.push((at, collector));
+                }
             }
         }
 
         Ok(records)
     }
 
-    /// The child's version, its record at `mark`, and the mark of the record after that.
+    /// The child's record at `mark`, or its first one. `None` if the store does not have the child.
     async fn next_record(
         &self,
         kind: &str,
         id: &ChildId,
         mut found: Found,
         mark: Option<Mark>,
-    ) -> Result<Option<(Version, Bytes, Option<Mark>)>, DurableError> {
+    ) -> Result<Option<ChildRecord>, DurableError> {
+        let is_begun = mark.is_some();
         for _ in 0..ATTEMPTS {
-            let Some((version, body)) = found else { return if mark.is_some() { Err(changed()) } else { Ok(None) } };
+            let (version, body) = match found {
+                Some(stored) => stored,
+                None if is_begun => return Err(changed()),
+                None => return Ok(None),
+            };
+
             let head = read_head(&body)?;
-            let first = Mark::first(version);
-            if mark.is_none() && head.is_whole() {
-                return Ok(Some((version, body, None)));
+            if !is_begun && head.is_whole() {
+                return Ok(Some(ChildRecord { version, bytes: body, rest: None }));
             }
 
-            if let Some(part) = self
-                .read_part(kind, id, (version, &head), mark.clone().unwrap_or(first))
-                .await?
-            {
-                return Ok(Some((
-                    version,
-                    part.encode(),
-                    if let End::More(mark) = part.end { Some(mark) } else { None },
-                )));
+            let start = mark.clone().unwrap_or_else(|| Mark::first(version));
+            if let Some(part) = self.read_part(kind, id, (version, &head), start).await? {
+                let bytes = part.encode();
+                let rest = match part.end {
+                    End::More(rest) => Some(rest),
+                    End::Head(..) => None,
+                };
+                return Ok(Some(ChildRecord { version, bytes, rest }));
             }
 
-            if mark.is_some() {
+            // The child has changed. It can be read again only if no page has a part of the old version.
+            if is_begun {
                 break;
             }
 
@@ -309,13 +362,16 @@ impl Archive {
             let mut whole = head.clone();
             let mut start = Mark::first(version);
             while let Some(Part { rows, end, .. }) = self.read_part(kind, id, (version, &head), start).await? {
-                if !whole.fold(&rows, terms.expiry_ms, terms.sizes.record) || whole.outbox.parked_len() > 0 {
+                let fits = whole.fold(&rows, terms.expiry_ms, terms.sizes.record);
+                if !fits || whole.outbox.parked_len() > 0 {
                     return Err(too_large());
                 }
 
                 let End::More(mark) = end else { return Ok(Some(whole.folded().encode())) };
                 start = mark;
             }
+
+            // The child has changed, so its rows are read again from the first.
             found = self.load(kind, std::slice::from_ref(id)).await?.pop().flatten();
         }
 

@@ -1,6 +1,7 @@
 //! Which versions of a kind's index agree on the values of one name.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
@@ -17,9 +18,15 @@ pub(crate) struct Declared {
     pub(crate) names: &'static [(&'static str, u32)],
 }
 
-/// The names of each kind and version of its index. A release learns here which later ones have left a name unchanged.
+/// For each listed name, the version in which its values have last changed.
+type Names = BTreeMap<String, u32>;
+
+/// The names that each version of one kind's index has declared.
+type Versions = BTreeMap<u32, Names>;
+
+/// The versions of each kind's index. A release learns here which later ones have left a name unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IndexVersions(BTreeMap<String, BTreeMap<u32, BTreeMap<String, u32>>>);
+pub(crate) struct IndexVersions(BTreeMap<String, Versions>);
 
 impl Declared {
     /// The version in which the values of a name have last changed.
@@ -33,12 +40,18 @@ impl Declared {
     }
 
     pub(crate) fn check(self) -> Result<(), String> {
-        self.names
-            .iter()
-            .try_for_each(|(name, since)| match (1..=self.version).contains(since) {
-                true => check_name(name),
-                false => Err(format!("`{name}` has the version {since}: give it one from 1 to `INDEX_VERSION`")),
-            })
+        for (name, since) in self.names {
+            if !(1..=self.version).contains(since) {
+                return Err(format!("`{name}` has the version {since}: give it one from 1 to `INDEX_VERSION`"));
+            }
+            check_name(name)?;
+        }
+
+        Ok(())
+    }
+
+    fn to_names(self) -> Names {
+        self.names.iter().map(|&(name, since)| (name.to_owned(), since)).collect()
     }
 }
 
@@ -54,8 +67,8 @@ impl IndexVersions {
         }
 
         let versions = self.0.entry(kind.to_owned()).or_default();
-        let own = || release.names.iter().map(|(name, since)| ((*name).to_owned(), *since)).collect();
-        for (name, since) in versions.entry(release.version).or_insert_with(own) {
+        let names = versions.entry(release.version).or_insert_with(|| release.to_names());
+        for (name, since) in names {
             *since = release.since(name).max(*since);
         }
 
@@ -66,14 +79,20 @@ impl IndexVersions {
 
     /// The versions that derive the same values for a name as this release does.
     pub(crate) fn alike(&self, kind: &str, release: Declared, name: &str) -> RangeInclusive<u32> {
-        let later = self
-            .0
-            .get(kind)
-            .into_iter()
-            .flatten()
-            .filter(|(version, _)| **version > release.version);
-        let alike = later.take_while(|(_, names)| names.get(name).is_some_and(|since| *since <= release.version));
-        release.since(name)..=alike.last().map_or(release.version, |(version, _)| *version)
+        let first = release.since(name);
+        let mut last = release.version;
+        let Some(versions) = self.0.get(kind) else { return first..=last };
+
+        for (&version, names) in versions.range((Excluded(release.version), Unbounded)) {
+            // A version that does not list the name may have changed its values.
+            let is_unchanged = names.get(name).is_some_and(|since| *since <= release.version);
+            if !is_unchanged {
+                break;
+            }
+            last = version;
+        }
+
+        first..=last
     }
 }
 
