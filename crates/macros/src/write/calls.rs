@@ -1,4 +1,4 @@
-//! The typed methods: one trait for each handle of the kind.
+//! The typed methods: one trait for each handle of the kind, and for each method a type that ties it to its reply.
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{format_ident, quote};
@@ -16,6 +16,42 @@ pub(super) struct TypedMethod<'a> {
     pub(super) arguments: &'a [Argument],
     pub(super) output: TokenStream,
     pub(super) body: TokenStream,
+}
+
+impl TypedMethod<'_> {
+    fn signature(&self) -> TokenStream {
+        let Self { method, receiver, arguments, output, .. } = self;
+        let conditions = &method.cfg_attributes;
+        let parameters = arguments.iter().map(|Argument { name, ty, .. }| quote!(#name: #ty));
+        let own = &method.ident;
+        if self.takes_key {
+            let once = format_ident!("{own}_once");
+            let key = key();
+            quote!(#(#conditions)* fn #once(#receiver, #key: &str, #(#parameters),*) -> #output)
+        } else {
+            quote!(#(#conditions)* fn #own(#receiver, #(#parameters),*) -> #output)
+        }
+    }
+
+    /// The method in the trait.
+    fn declaration(&self, kind_name: &Ident) -> TokenStream {
+        let own = &self.method.ident;
+        let description = prose(&self.method.description);
+        let manner = if self.takes_key { " under an idempotency key" } else { "" };
+        let documentation = format!("{description}\n\nRuns `{kind_name}::{own}` on the child{manner}.");
+        let documentation = documentation.trim_start();
+
+        let for_callers = &self.method.caller_attributes;
+        let signature = self.signature();
+        quote!(#[doc = #documentation] #(#for_callers)* #signature;)
+    }
+
+    /// The method in the trait's implementation.
+    fn definition(&self) -> TokenStream {
+        let signature = self.signature();
+        let body = &self.body;
+        quote!(#[inline] #[track_caller] #signature { #body })
+    }
 }
 
 /// A parameter that differs from an argument of the same name.
@@ -68,6 +104,7 @@ pub(super) fn traits(kind: &Kind, enums: &Enums<'_>) -> Vec<(TokenStream, TokenS
     traits
 }
 
+/// The trait that gives `handle` these methods, and its implementation.
 pub(super) fn extension_trait<'a>(
     kind: &Kind,
     suffix: &str,
@@ -77,29 +114,16 @@ pub(super) fn extension_trait<'a>(
     let name = kind.item_name(suffix);
     let bound = checks::state_bound(kind);
     let allow = allow_lints(kind);
-    let kind = kind.item_name("");
+    let kind_name = kind.item_name("");
 
-    let item = |TypedMethod { method, takes_key, receiver, arguments, output, body }| {
-        let conditions = &method.cfg_attributes;
-        let key = key();
-        let own = &method.ident;
-        let (ident, key, manner) = match takes_key {
-            true => (format_ident!("{own}_once"), quote!(#key: &str,), " under an idempotency key"),
-            false => (own.clone(), quote!(), ""),
-        };
-        let parameters = arguments.iter().map(|Argument { name, ty, .. }| quote!(#name: #ty));
-        let signature = quote!(#(#conditions)* fn #ident(#receiver, #key #(#parameters),*) -> #output);
-        let documentation = format!("{}\n\nRuns `{kind}::{own}` on the child{manner}.", prose(&method.description));
-        let documentation = documentation.trim_start();
-        let for_callers = &method.caller_attributes;
-        (
-            quote!(#[doc = #documentation] #(#for_callers)* #signature;),
-            quote!(#[inline] #[track_caller] #signature { #body }),
-        )
-    };
+    let mut declarations = Vec::new();
+    let mut definitions = Vec::new();
+    for method in methods {
+        declarations.push(method.declaration(&kind_name));
+        definitions.push(method.definition());
+    }
 
-    let (declarations, definitions): (Vec<_>, Vec<_>) = methods.map(item).unzip();
-    let documentation = format!("The methods of the kind `{kind}`, on its handle.");
+    let documentation = format!("The methods of the kind `{kind_name}`, on its handle.");
     // Rustdoc checks each comment at the user's method. In the copy, a link to `Self` would be reported as broken.
     let allow = quote!(#allow #[allow(rustdoc::broken_intra_doc_links, rustdoc::private_intra_doc_links)]);
     (
@@ -110,13 +134,18 @@ pub(super) fn extension_trait<'a>(
 
 /// A doc comment without its code blocks, which would run as tests once more for each trait.
 fn prose(comment: &str) -> String {
+    let mut lines = Vec::new();
     let mut in_code = false;
-    let lines = comment.lines().map(str::trim).filter(|line| {
+    for line in comment.lines().map(str::trim) {
         let is_fence = line.starts_with("```") || line.starts_with("~~~");
-        in_code ^= is_fence;
-        !in_code && !is_fence
-    });
-    lines.collect::<Vec<_>>().join("\n")
+        if is_fence {
+            in_code = !in_code;
+        } else if !in_code {
+            lines.push(line);
+        }
+    }
+
+    lines.join("\n")
 }
 
 fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> TypedMethod<'a> {
@@ -195,45 +224,46 @@ pub(super) fn reply_extractor(kind: &Kind, method: &Method) -> TokenStream {
     quote!(<#wrapper as #wrapper_trait>::from_reply)
 }
 
+/// The [`wrapper`] type of each method.
 pub(super) fn wrappers(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
-    let definition = |method: &Method| {
-        let conditions = &method.cfg_attributes;
-        let wrapper = wrapper(method);
-        let wrapper_trait = wrapper_trait(kind, method);
-        let request = enums.requests_of(method).ty();
-        let reply = enums.reply_of(method);
-        let replies = enums.reply_type();
-        let into = if method.role == Role::Query {
-            quote!(into_query)
-        } else {
-            quote!(into_message)
-        };
+    callable(kind).map(|method| wrapper_definition(kind, enums, method)).collect()
+}
 
-        let pattern = enums.reply(method, &quote!(__reply));
-        let bound = checks::state_bound(kind);
-        quote! {
-            #(#conditions)*
-            struct #wrapper { request: #request }
+fn wrapper_definition(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
+    let conditions = &method.cfg_attributes;
+    let wrapper = wrapper(method);
+    let wrapper_trait = wrapper_trait(kind, method);
+    let request = enums.requests_of(method).ty();
+    let reply = enums.reply_of(method);
+    let replies = enums.reply_type();
+    let into = if method.role == Role::Query {
+        quote!(into_query)
+    } else {
+        quote!(into_message)
+    };
 
-            #(#conditions)*
-            impl #wrapper_trait for #wrapper #bound {
-                type Reply = #reply;
+    let pattern = enums.reply(method, &quote!(__reply));
+    let bound = checks::state_bound(kind);
+    quote! {
+        #(#conditions)*
+        struct #wrapper { request: #request }
 
-                #[inline]
-                fn #into(self) -> #request {
-                    self.request
-                }
+        #(#conditions)*
+        impl #wrapper_trait for #wrapper #bound {
+            type Reply = #reply;
 
-                #[inline]
-                fn from_reply(__reply: #replies) -> ::core::option::Option<#reply> {
-                    match __reply {
-                        #pattern => ::core::option::Option::Some(__reply),
-                        _ => ::core::option::Option::None,
-                    }
+            #[inline]
+            fn #into(self) -> #request {
+                self.request
+            }
+
+            #[inline]
+            fn from_reply(__reply: #replies) -> ::core::option::Option<#reply> {
+                match __reply {
+                    #pattern => ::core::option::Option::Some(__reply),
+                    _ => ::core::option::Option::None,
                 }
             }
         }
-    };
-
-    callable(kind).map(definition).collect()
+    }
 }
