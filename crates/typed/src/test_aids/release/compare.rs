@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::Problem;
-use super::shape::{Members, Samples, Shape};
+use super::shape::{Member, Members, Samples, Shape};
 
 /// The direction of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,43 +95,63 @@ impl Comparison {
     }
 
     fn fields(&mut self, place: &str, written: &Members, read: &Members) {
-        let (writer, reader) = self.names();
-        let gains_field = read.members.keys().any(|name| written.reading(name).is_none());
         for (name, field) in &written.members {
             let place = format!("{place}.{name}");
-            let (fault, text) = match read.reading(name) {
-                Some(reading) => {
-                    self.shapes(&place, &field.shape, &reading.shape);
-                    let is_forward = self.way == Way::Forward;
-                    for alias in field.aliases.iter().filter(|alias| is_forward && read.reading(alias).is_none()) {
-                        let place = format!("{place}/{alias}");
-                        self.report(Fault::Forward, &place, self.way.lacks("alias", &place));
-                    }
-                    continue;
-                }
-                None if field.aliases.iter().any(|alias| read.members.contains_key(alias)) => {
-                    (if self.erases { Fault::Erased } else { Fault::Changed }, self.renamed())
-                }
-                None if !read.accepts_others => (
-                    Fault::New,
-                    format!("{reader} refuses this field: remove `deny_unknown_fields` one release earlier"),
-                ),
-                None if self.erases => {
-                    let remedy = "raise `READS`, and use the field one release later";
-                    (Fault::Erased, format!("the last release would refuse a turn that erases this field: {remedy}"))
-                }
-                None if gains_field && self.way == Way::Forward => {
-                    let remedy = "if that is its new name, add an `alias`";
-                    (Fault::Forward, format!("this release drops this field, and has a new one: {remedy}"))
-                }
-                None => continue,
-            };
-            self.report(fault, &place, text);
+            if let Some(reading) = read.reading(name) {
+                self.shapes(&place, &field.shape, &reading.shape);
+                self.aliases(&place, field, read);
+            } else {
+                self.unknown_field(&place, field, written, read);
+            }
         }
 
-        for (name, field) in read.members.iter().filter(|(_, field)| field.is_required) {
-            let is_written = |name| written.members.get(name).is_some_and(|it| !it.may_be_omitted);
-            if !is_written(name) && !field.aliases.iter().any(is_written) {
+        self.required_fields(place, written, read);
+    }
+
+    /// A stored value may still have a field under one of the last release's aliases.
+    fn aliases(&mut self, place: &str, field: &Member, read: &Members) {
+        if self.way == Way::Back {
+            return;
+        }
+
+        for alias in &field.aliases {
+            if read.reading(alias).is_none() {
+                let place = format!("{place}/{alias}");
+                self.report(Fault::Forward, &place, self.way.lacks("alias", &place));
+            }
+        }
+    }
+
+    /// Judges a written field that the reader does not know. It is harmless if the reader can skip it without a loss.
+    fn unknown_field(&mut self, place: &str, field: &Member, written: &Members, read: &Members) {
+        let (_, reader) = self.names();
+        let reader_has_new_field = read.members.keys().any(|name| written.reading(name).is_none());
+
+        if is_renamed(field, read) {
+            let fault = if self.erases { Fault::Erased } else { Fault::Changed };
+            self.report(fault, place, self.renamed());
+        } else if !read.accepts_others {
+            let text = format!("{reader} refuses this field: remove `deny_unknown_fields` one release earlier");
+            self.report(Fault::New, place, text);
+        } else if self.erases {
+            let remedy = "raise `READS`, and use the field one release later";
+            let text = format!("the last release would refuse a turn that erases this field: {remedy}");
+            self.report(Fault::Erased, place, text);
+        } else if reader_has_new_field && self.way == Way::Forward {
+            let remedy = "if that is its new name, add an `alias`";
+            let text = format!("this release drops this field, and has a new one: {remedy}");
+            self.report(Fault::Forward, place, text);
+        }
+    }
+
+    /// Reports the fields that the reader needs, and the writer may omit.
+    fn required_fields(&mut self, place: &str, written: &Members, read: &Members) {
+        let (writer, reader) = self.names();
+        let is_always_written = |name: &String| written.members.get(name).is_some_and(|field| !field.may_be_omitted);
+
+        for (name, field) in &read.members {
+            let is_present = is_always_written(name) || field.aliases.iter().any(is_always_written);
+            if field.is_required && !is_present {
                 let when = if self.way == Way::Back { " one release earlier" } else { "" };
                 let text =
                     format!("{reader} needs this field, which {writer} omits: give it `#[serde(default)]`{when}");
@@ -143,29 +163,31 @@ impl Comparison {
     fn variants(&mut self, place: &str, written: &Members, read: &Members) {
         for (name, variant) in &written.members {
             let place = format!("{place}::{name}");
-            let text = match read.reading(name) {
-                Some(reading) => {
-                    self.arguments(&place, variant.content(), reading.content());
-                    self.required_arguments(&place, variant.content(), reading.content());
-                    continue;
-                }
-                None if variant.aliases.iter().any(|alias| read.members.contains_key(alias)) => self.renamed(),
-                // `#[serde(other)]` takes only variants without content.
-                None if read.accepts_others && variant.shape.is_scalar("nothing") => {
-                    if self.erases {
-                        let remedy = "raise `READS`, and use the variant one release later";
-                        let text = format!(
-                            "the last release would refuse a turn that stores this variant as its `other`: {remedy}"
-                        );
-                        self.report(Fault::Erased, &place, text);
-                    } else if self.way == Way::Forward {
-                        self.report(Fault::Forward, &place, self.way.lacks("variant", &place));
-                    }
-                    continue;
-                }
-                None => self.way.lacks("variant", &place),
-            };
-            self.report(Fault::New, &place, text);
+            if let Some(reading) = read.reading(name) {
+                self.arguments(&place, variant.content(), reading.content());
+                self.required_arguments(&place, variant.content(), reading.content());
+            } else {
+                self.unknown_variant(&place, variant, read);
+            }
+        }
+    }
+
+    /// Judges a written variant that the reader does not know.
+    fn unknown_variant(&mut self, place: &str, variant: &Member, read: &Members) {
+        // `#[serde(other)]` takes only variants without content.
+        let is_read_as_other = read.accepts_others && variant.shape.is_scalar("nothing");
+
+        if is_renamed(variant, read) {
+            self.report(Fault::New, place, self.renamed());
+        } else if !is_read_as_other {
+            self.report(Fault::New, place, self.way.lacks("variant", place));
+        } else if self.erases {
+            let remedy = "raise `READS`, and use the variant one release later";
+            let text =
+                format!("the last release would refuse a turn that stores this variant as its `other`: {remedy}");
+            self.report(Fault::Erased, place, text);
+        } else if self.way == Way::Forward {
+            self.report(Fault::Forward, place, self.way.lacks("variant", place));
         }
     }
 
@@ -178,28 +200,42 @@ impl Comparison {
 
     /// Only this release's code is at hand, so both directions begin with the last release's samples.
     fn samples(&mut self, place: &str, written: &Samples, read: &Samples) {
-        let (last, this) = if self.way == Way::Forward { (written, read) } else { (read, written) };
+        match self.way {
+            Way::Forward => self.samples_forward(place, written, read),
+            Way::Back => self.samples_back(place, read, written),
+        }
+    }
+
+    /// This release must read each sample of the last one.
+    fn samples_forward(&mut self, place: &str, last: &Samples, this: &Samples) {
         let Some(rewrite) = this.rewrite else { return };
         for sample in &last.values {
-            match (self.way, rewrite(sample)) {
-                (Way::Forward, Err(error)) => {
-                    self.report(Fault::Forward, place, format!("this release cannot read {sample}: {error}"))
-                }
-                (Way::Back, Ok(again)) if !covers(&again, sample) || self.erases && again != *sample => {
-                    self.report(
-                        if covers(&again, sample) { Fault::Erased } else { Fault::Changed },
-                        place,
-                        format!("this release writes {again} in place of {sample}: change it in two releases"),
-                    );
-                }
-                _ => {}
+            if let Err(error) = rewrite(sample) {
+                self.report(Fault::Forward, place, format!("this release cannot read {sample}: {error}"));
+            }
+        }
+    }
+
+    /// This release must write each sample of the last one as it was, and have no sample of a new form.
+    fn samples_back(&mut self, place: &str, last: &Samples, this: &Samples) {
+        let Some(rewrite) = this.rewrite else { return };
+        for sample in &last.values {
+            // The other direction reports a sample that this release cannot read.
+            let Ok(again) = rewrite(sample) else { continue };
+
+            let text = format!("this release writes {again} in place of {sample}: change it in two releases");
+            if !covers(&again, sample) {
+                self.report(Fault::Changed, place, text);
+            } else if self.erases && again != *sample {
+                self.report(Fault::Erased, place, text);
             }
         }
 
-        let is_known = |new: &&Value| last.values.iter().any(|old| covers(new, old));
-        let is_back = self.way == Way::Back;
-        for new in this.values.iter().filter(|new| is_back && !is_known(new)) {
-            self.report(Fault::New, place, Way::Back.lacks(&format!("sample, {new}"), place));
+        for new in &this.values {
+            let is_known = last.values.iter().any(|old| covers(new, old));
+            if !is_known {
+                self.report(Fault::New, place, Way::Back.lacks(&format!("sample, {new}"), place));
+            }
         }
     }
 }
@@ -234,12 +270,33 @@ impl Way {
     }
 }
 
+/// Whether the reader knows a written field or variant only under one of the writer's aliases.
+fn is_renamed(member: &Member, read: &Members) -> bool {
+    member.aliases.iter().any(|alias| read.members.contains_key(alias))
+}
+
 /// Whether every value of the scalar `written` is one of `read`.
 fn holds(read: &str, written: &str) -> bool {
-    let integer = |name: &str| Some((name.starts_with('i'), name.strip_prefix(['i', 'u'])?.parse::<u8>().ok()?));
-    let is_wider =
-        |((is_signed, bits), (has_sign, needed)): ((bool, u8), (bool, u8))| bits > needed && (is_signed || !has_sign);
-    read == written || read == "anything" || integer(read).zip(integer(written)).is_some_and(is_wider)
+    if read == written || read == "anything" {
+        return true;
+    }
+
+    let (Some(read), Some(written)) = (Integer::parse(read), Integer::parse(written)) else { return false };
+    let loses_sign = written.is_signed && !read.is_signed;
+    read.bits > written.bits && !loses_sign
+}
+
+/// A scalar such as `u8` or `i64`.
+struct Integer {
+    is_signed: bool,
+    bits: u8,
+}
+
+impl Integer {
+    fn parse(name: &str) -> Option<Self> {
+        let bits = name.strip_prefix(['i', 'u'])?.parse().ok()?;
+        Some(Self { is_signed: name.starts_with('i'), bits })
+    }
 }
 
 fn is_blob(shape: &Shape) -> bool {
