@@ -39,11 +39,11 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
         DurableCommand::Erase(args) => durable_data::erase(args),
         DurableCommand::Messages { kind, id: None, at: args } => durable_messages::senders(args, kind),
         DurableCommand::Messages { kind, id: Some(id), at: args } => durable_messages::messages(args, kind, id),
-        DurableCommand::Redeliver(choice) => durable_messages::settle(choice, true),
-        DurableCommand::DropMessage(choice) => durable_messages::settle(choice, false),
+        DurableCommand::Redeliver(choice) => durable_messages::redeliver(choice),
+        DurableCommand::DropMessage(choice) => durable_messages::drop_message(choice),
         DurableCommand::Inbox(args) => super::durable_inbox::inbox(args),
-        DurableCommand::FailRequest(choice) => end_request(choice, true),
-        DurableCommand::DropRequest(choice) => end_request(choice, false),
+        DurableCommand::FailRequest(choice) => fail_request(choice),
+        DurableCommand::DropRequest(choice) => drop_request(choice),
         DurableCommand::Retry { child, request } => durable_retries::retry(child, request.as_deref()),
         DurableCommand::Limit(args) => durable_retries::limit(args),
         DurableCommand::Fire { child, alarm } => durable_retries::fire(child, alarm),
@@ -132,20 +132,30 @@ fn delete(child: &DurableId) -> Outcome {
     Ok(())
 }
 
-fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) -> Outcome {
-    let hub = resolve_hub(&child.at)?;
-    let path = format!("{}/requests/{}", path(child), encode_segment(request));
-    let (answer, verb): (Value, _) = match fails {
-        true => (hub.post(&format!("{path}/fail"), &json!({}), WAIT)?, "has failed"),
-        false => (hub.delete(&path, &json!({}), WAIT)?, "is dropped"),
-    };
-    line(if child.at.client.json {
-        answer.to_string()
-    } else {
-        format!("request {request} {verb}")
-    });
-
+fn fail_request(choice: &RequestChoice) -> Outcome {
+    let hub = resolve_hub(&choice.child.at)?;
+    let answer = hub.post(&format!("{}/fail", request_path(choice)), &json!({}), WAIT)?;
+    print_request_end(choice, &answer, "has failed");
     Ok(())
+}
+
+fn drop_request(choice: &RequestChoice) -> Outcome {
+    let hub = resolve_hub(&choice.child.at)?;
+    let answer = hub.delete(&request_path(choice), &json!({}), WAIT)?;
+    print_request_end(choice, &answer, "is dropped");
+    Ok(())
+}
+
+fn request_path(choice: &RequestChoice) -> String {
+    format!("{}/requests/{}", path(&choice.child), encode_segment(&choice.request))
+}
+
+fn print_request_end(choice: &RequestChoice, answer: &Value, verb: &str) {
+    if choice.child.at.client.json {
+        line(answer);
+    } else {
+        line(format_args!("request {} {verb}", choice.request));
+    }
 }
 
 fn show(child: &DurableId) -> Outcome {

@@ -75,68 +75,108 @@ pub(super) fn print(prefix: &str, row: &MessageRow) {
     }
 }
 
-/// Redelivers or drops messages. It changes nothing if one of them needs `--force`.
-pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
+/// Redelivers parked messages. It changes nothing if one of them needs `--force`.
+pub(super) fn redeliver(choice: &MessageChoice) -> Outcome {
     let hub = resolve_hub(&choice.child.at)?;
     let path = path(&choice.child.kind, &choice.child.id);
-    let mut numbers = Vec::from_iter(choice.number);
 
-    let mut doubtful = None;
+    let mut selection = Selection::new(choice);
     each(&hub, &path, |row| {
-        // The node refuses to redeliver an ask, and gives the reason if the operator has named one.
-        if row.ask && redelivers {
-            if choice.all && row.parked {
-                warn(format_args!("message {} is skipped, because a parked ask can only be dropped", row.number));
-            }
+        if !row.parked {
             return Ok(());
         }
 
-        numbers.extend((choice.all && row.parked).then_some(row.number));
-        let is_chosen = choice.all && row.parked || choice.number == Some(row.number) && (row.parked || !redelivers);
-        doubtful = doubtful.or((is_chosen && row.may_have_taken_effect).then_some(row.number));
+        // The node refuses to redeliver an ask, and gives the reason if the operator has named one.
+        if !row.ask {
+            selection.consider(&row);
+        } else if choice.all {
+            warn(format_args!("message {} is skipped, because a parked ask can only be dropped", row.number));
+        }
         Ok(())
     })?;
 
-    if let Some(number) = doubtful
-        && !choice.force
-    {
-        let risk = if redelivers {
-            "a redelivery could apply it twice"
-        } else {
-            "dropping it does not undo that"
-        };
-        return Err(Failure::failed(format!("message {number} may have taken effect, and {risk}"))
-            .hint("check its receiver, then add --force; nothing was changed"));
+    selection.check_force("a redelivery could apply it twice")?;
+    selection.apply("redelivered", |number| hub.post(&format!("{path}/{number}/redeliver"), &json!({}), WAIT))
+}
+
+/// Drops messages. It changes nothing if one of them needs `--force`.
+pub(super) fn drop_message(choice: &MessageChoice) -> Outcome {
+    let hub = resolve_hub(&choice.child.at)?;
+    let path = path(&choice.child.kind, &choice.child.id);
+
+    let mut selection = Selection::new(choice);
+    each(&hub, &path, |row| {
+        selection.consider(&row);
+        Ok(())
+    })?;
+
+    selection.check_force("dropping it does not undo that")?;
+    selection.apply("dropped", |number| hub.delete(&format!("{path}/{number}"), &json!({}), WAIT))
+}
+
+/// The messages that a command changes.
+struct Selection<'a> {
+    choice: &'a MessageChoice,
+    numbers: Vec<u64>,
+    /// The first of them that may have taken effect.
+    doubtful: Option<u64>,
+}
+
+impl<'a> Selection<'a> {
+    /// A message that the operator has named is selected even if the child lacks it, so that the node gives the error.
+    fn new(choice: &'a MessageChoice) -> Self {
+        Self { choice, numbers: Vec::from_iter(choice.number), doubtful: None }
     }
 
-    let verb = if redelivers { "redelivered" } else { "dropped" };
-    for (done, number) in numbers.iter().enumerate() {
-        let answer = match redelivers {
-            true => hub.post::<Value>(&format!("{path}/{number}/redeliver"), &json!({}), WAIT),
-            false => hub.delete(&format!("{path}/{number}"), &json!({}), WAIT),
-        };
-        answer.map_err(|failure| {
-            if done > 0 {
-                failure.with_context(format_args!("{done} {verb}"))
-            } else {
-                failure
+    fn consider(&mut self, row: &MessageRow) {
+        let is_one_of_all = self.choice.all && row.parked;
+        if is_one_of_all {
+            self.numbers.push(row.number);
+        }
+
+        let is_selected = is_one_of_all || self.choice.number == Some(row.number);
+        if is_selected && row.may_have_taken_effect {
+            self.doubtful.get_or_insert(row.number);
+        }
+    }
+
+    /// Fails if a message may have taken effect, unless the operator has accepted that `risk` with `--force`.
+    fn check_force(&self, risk: &str) -> Outcome {
+        if let Some(number) = self.doubtful
+            && !self.choice.force
+        {
+            return Err(Failure::failed(format!("message {number} may have taken effect, and {risk}"))
+                .hint("check its receiver, then add --force; nothing was changed"));
+        }
+
+        Ok(())
+    }
+
+    /// Sends the `request` for each message until one fails, and prints the result with `verb`.
+    fn apply(&self, verb: &str, request: impl Fn(u64) -> Outcome<Value>) -> Outcome {
+        for (done, &number) in self.numbers.iter().enumerate() {
+            match request(number) {
+                Ok(_) => {}
+                Err(failure) if done == 0 => return Err(failure),
+                Err(failure) => return Err(failure.with_context(format_args!("{done} {verb}"))),
             }
-        })?;
+        }
+
+        if self.choice.child.at.client.json {
+            line(json!({ verb: self.numbers }));
+        } else {
+            line(format_args!("{} {verb}", self.numbers.len()));
+        }
+
+        Ok(())
     }
-
-    line(if choice.child.at.client.json {
-        json!({ verb: numbers }).to_string()
-    } else {
-        format!("{} {verb}", numbers.len())
-    });
-
-    Ok(())
 }
 
 fn path(kind: &str, id: &str) -> String {
     format!("/durable/{}/{}/messages", encode_segment(kind), encode_segment(id))
 }
 
+/// Passes each unsent or parked message of a child to `take`, page by page.
 fn each(hub: &HubClient, path: &str, mut take: impl FnMut(MessageRow) -> Outcome) -> Outcome {
     let mut query = Some(String::new());
     while let Some(after) = query {
