@@ -15,9 +15,22 @@ use crate::store::inbox::Inspection;
 const PARTS: &str = include_str!("inbox.sql");
 const INSPECT: &str = include_str!("inspect.sql");
 
+/// The names of the parts that this file treats specially. `inbox.sql` and `inspect.sql` spell them the same way.
+mod part {
+    pub(super) const TABLES: &str = "tables";
+    pub(super) const WAITING_INDEX: &str = "waiting";
+    pub(super) const DUE_INDEX: &str = "due";
+    pub(super) const SEND: &str = "send";
+    pub(super) const PUBLIC: &str = "public";
+    pub(super) const USER: &str = "user";
+    pub(super) const COUNTER: &str = "counter";
+    pub(super) const NUMBERS: &str = "numbers";
+}
+
 /// Other nodes' requests queue behind a change of the schema. So it waits for its lock less long than they do.
 pub(super) const BRIEFLY: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '5s';";
 
+/// Gives a row if the inbox's sequence is unused, or behind the number of a stored message.
 const IS_BEHIND: &str = "
     SELECT FROM process_hub_inbox_number WHERE NOT is_called OR last_value < (
         SELECT max((SELECT max(number) FROM process_hub_inbox m WHERE m.hub = h.hub)) FROM process_hub_inboxes h)";
@@ -47,6 +60,14 @@ struct Repair {
     sql: String,
 }
 
+/// The differences between the database and `inbox.sql`.
+struct Diagnosis {
+    /// In the order of `inbox.sql`.
+    repairs: Vec<Repair>,
+    /// The store's schema, quoted.
+    schema: String,
+}
+
 fn script(repairs: &[Repair]) -> String {
     column(repairs.iter().map(|repair| repair.sql.as_str())).join(" ")
 }
@@ -55,36 +76,54 @@ fn needs(repairs: &[Repair], name: &str) -> bool {
     repairs.iter().any(|repair| repair.name == name)
 }
 
+/// Logs the repairs that were `attempted`, and are not `left`.
+fn log_mended(attempted: &[Repair], left: &[Repair]) {
+    for Repair { name, flaw, .. } in attempted {
+        if needs(left, name) {
+            continue;
+        }
+
+        match *name {
+            part::TABLES | part::PUBLIC => crate::log::warn!(flaw, "this node has mended the store's schema"),
+            _ => crate::log::info!(flaw, "this node has mended the store's schema"),
+        }
+    }
+}
+
 impl Postgres {
-    /// Also returns the store's schema, quoted.
-    async fn repairs(&self) -> Result<(Vec<Repair>, String), StoreError> {
+    async fn diagnose(&self) -> Result<Diagnosis, StoreError> {
         let rows = self.query("", (INSPECT, &[])).await?;
         let first = rows.first().ok_or_else(|| self.damaged("it has not answered a query"))?;
         let schema: &str = self.get(first, 0)?;
-
         let user: &str = self.get(first, 1)?;
         let owner: &str = self.get(first, 2)?;
-        let mut names = rows
-            .iter()
-            .map(|row| self.get(row, 3))
-            .collect::<Result<Vec<Option<&str>>, _>>()?;
-        let is_hidden = names.contains(&Some("user")) || names.contains(&Some("counter"));
-        if is_hidden || !self.query("", (IS_BEHIND, &[])).await?.is_empty() {
-            names.push(Some("numbers"));
+
+        let mut needed = Vec::new();
+        for row in &rows {
+            // A sound database gives one row without a part.
+            if let Some(name) = self.get::<Option<&str>>(row, 3)? {
+                needed.push(name);
+            }
         }
 
-        let repairs = PARTS.split("\n-- ").filter_map(|part| {
-            let mut lines = part.lines().map(str::trim);
-            let (name, flaw) = lines.next()?.split_once(": ").filter(|(name, _)| names.contains(&Some(name)))?;
-            let sql = column(lines)
-                .join(" ")
-                .replace('@', schema)
-                .replace("{user}", user)
-                .replace("{owner}", owner);
-            Some(Repair { name, flaw, sql })
-        });
+        // A user that may not read the inbox or its sequence cannot compare them, so the sequence counts as behind.
+        let is_hidden = needed.contains(&part::USER) || needed.contains(&part::COUNTER);
+        if is_hidden || !self.query("", (IS_BEHIND, &[])).await?.is_empty() {
+            needed.push(part::NUMBERS);
+        }
 
-        Ok((repairs.collect(), schema.to_owned()))
+        let mut repairs = Vec::new();
+        for text in PARTS.split("\n-- ") {
+            let mut lines = text.lines().map(str::trim);
+            let Some((name, flaw)) = lines.next().and_then(|heading| heading.split_once(": ")) else { continue };
+            if needed.contains(&name) {
+                let template = column(lines).join(" ");
+                let sql = template.replace('@', schema).replace("{user}", user).replace("{owner}", owner);
+                repairs.push(Repair { name, flaw, sql });
+            }
+        }
+
+        Ok(Diagnosis { repairs, schema: schema.to_owned() })
     }
 
     async fn apply(&self, sql: &str) -> Result<(), Failure> {
@@ -97,46 +136,46 @@ impl Postgres {
 
     /// Fails only if this node cannot take messages afterwards. [`Postgres::inspection`] reports the other flaws.
     pub(super) async fn mend_inbox(&self) -> Result<(), StoreError> {
-        let mut before = self.repairs().await?.0;
-        let mut obstacle = None;
+        let mut repairs = self.diagnose().await?.repairs;
+        let lacks_tables = needs(&repairs, part::TABLES);
 
         // An administrator chooses when to index a table that has rows, since that blocks its writes.
-        let lacks_tables = needs(&before, "tables");
-        before.retain(|repair| repair.name != "due" && (repair.name != "waiting" || lacks_tables));
-        if before.is_empty() {
+        repairs.retain(|repair| match repair.name {
+            part::DUE_INDEX => false,
+            part::WAITING_INDEX => lacks_tables,
+            _ => true,
+        });
+        if repairs.is_empty() {
             return Ok(());
         }
 
         // In one transaction if possible, so that no sender sees half of an inbox.
-        if let Err(failure) = self.apply(&script(&before)).await {
-            obstacle = Some(failure).filter(|it| it.code != Some(SqlState::INSUFFICIENT_PRIVILEGE));
-            if !lacks_tables {
-                for repair in &before {
-                    // The next inspection shows the result: a refused `GRANT` or `REVOKE` may only warn.
-                    let _ = self.apply(&repair.sql).await;
-                }
+        let failure = self.apply(&script(&repairs)).await.err();
+        if failure.is_some() && !lacks_tables {
+            for repair in &repairs {
+                // The next inspection shows the result: a refused `GRANT` or `REVOKE` may only warn.
+                let _ = self.apply(&repair.sql).await;
             }
         }
 
-        let left = self.repairs().await?.0;
-        let is_new = lacks_tables && needs(&before, "send");
-        for Repair { name, flaw, .. } in before.iter().filter(|it| !is_new && !needs(&left, it.name)) {
-            match *name {
-                "tables" | "public" => crate::log::warn!(flaw, "this node has mended the store's schema"),
-                _ => crate::log::info!(flaw, "this node has mended the store's schema"),
-            }
+        let left = self.diagnose().await?.repairs;
+        let is_new_inbox = lacks_tables && needs(&repairs, part::SEND);
+        if !is_new_inbox {
+            log_mended(&repairs, &left);
         }
 
-        if !needs(&left, "user") {
+        if !needs(&left, part::USER) {
             return Ok(());
         }
 
-        let refusal = || self.unfit(format!("this user has no inbox; an administrator must run: {}", script(&left)));
-        Err(obstacle.map_or_else(refusal, |failure| failure.error))
+        match failure {
+            Some(failure) if failure.code != Some(SqlState::INSUFFICIENT_PRIVILEGE) => Err(failure.error),
+            _ => Err(self.unfit(format!("this user has no inbox; an administrator must run: {}", script(&left)))),
+        }
     }
 
     pub(super) async fn inspection(&self) -> Result<Inspection, StoreError> {
-        let (repairs, schema) = self.repairs().await?;
+        let Diagnosis { repairs, schema } = self.diagnose().await?;
         let rows = self.query("", (DOUBTFUL_SENDERS, &[&schema])).await?;
         let mut roles = rows.iter().map(|row| self.get(row, 0)).collect::<Result<Vec<&str>, _>>()?;
         roles.sort_unstable();
