@@ -69,8 +69,8 @@ fn the_other_tutorials_show_tested_code() {
         assert_eq!(block, file("hub/tests/manual", name), "the tutorial differs from {name}.rs");
     }
     let (scenario, test) = simulation.split_once("#[test]").unwrap();
-    assert_eq!(scenario, file("transport-turmoil", "scenario"));
-    assert!(file("transport-turmoil", "mod").contains(test), "{test}");
+    assert_eq!(scenario, file("crates/testkit", "scenario"));
+    assert!(file("crates/testkit", "mod").contains(test), "{test}");
 }
 
 /// A node exits if its listen address does not exist yet, and by default systemd gives up after five quick starts. So
