@@ -93,6 +93,10 @@ fn scripts_and_their_steps_exist() {
         {
             let mut words = command.split(' ');
             let path = words.next().unwrap();
+            if repository().join(path).is_dir() {
+                continue;
+            }
+
             let script = read(path);
             // Stop at `cargo`: in `.ci/servers cargo ...`, the remaining words are a command for the script to run, not
             // names of its steps.
