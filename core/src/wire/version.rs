@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 use crate::wire::protocol::{HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
-pub const PROTOCOL: u16 = 9;
+pub const PROTOCOL: u16 = 10;
 
 /// The oldest protocol version that this build speaks: that of the previous release.
 pub(crate) const OLDEST: u16 = 9;

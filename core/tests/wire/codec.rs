@@ -6,9 +6,9 @@ use fuzz_bodies::frame_codec;
 use fuzz_bodies::wire_decode;
 use process_hub_core::config::limits;
 use process_hub_core::internals::{
-    Batch, HubMessage, Message, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode, encode,
+    Batch, HubMessage, Message, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode, encode, encode_in,
 };
-use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, write_frame};
+use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, VERSIONS, write_frame};
 use proptest::prelude::*;
 
 use messages::{child, hub, member, one_of_each};
@@ -37,6 +37,21 @@ fn encoding_never_changes() {
     for ((name, message), (_, bytes)) in messages.iter().zip(expected) {
         assert_eq!(hex(&encoded(message)), bytes, "{name}");
         assert_eq!(decode(&encoded(message)).as_ref(), Ok(message), "{name}");
+    }
+}
+
+/// `tests/data/messages-9.txt` is the previous release's copy of that file, and is never written again.
+#[test]
+fn previous_version_keeps_its_bytes() {
+    let messages = one_of_each();
+    for line in include_str!("../data/messages-9.txt").lines() {
+        let (name, expected) = line.split_once(' ').unwrap();
+        let (_, message) = messages.iter().find(|(known, _)| known == name).unwrap();
+
+        let mut bytes = Vec::new();
+        encode_in(*VERSIONS.start(), message, &mut bytes).unwrap();
+        assert_eq!(hex(&bytes), expected, "{name}");
+        assert_eq!(decode(&bytes).as_ref(), Ok(message), "{name}");
     }
 }
 

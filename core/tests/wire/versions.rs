@@ -56,7 +56,10 @@ fn max_protocol_must_be_supported() {
 
     for version in [OLDEST - 1, PROTOCOL + 1] {
         let refused = open(version).unwrap_err().to_string();
-        assert!(refused.contains("max_protocol") && refused.contains("speaks protocol version 9"), "{refused}");
+        assert!(
+            refused.contains("max_protocol") && refused.contains("speaks protocol versions 9 to 10"),
+            "{refused}"
+        );
     }
     assert_eq!(open(OLDEST), Ok(()));
     assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(OLDEST));
