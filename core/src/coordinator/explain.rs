@@ -90,7 +90,7 @@ impl Hub {
             if assigned?.nodes.contains(node) {
                 return None;
             }
-            let report = self.placement.failure_report_of(&self.site, node, key)?;
+            let report = self.placement.fitness(&self.site, node, key).failing()?;
             Some((node.clone(), report.reason().clone()))
         };
         let avoided: Vec<_> = self.site.view.members().keys().filter_map(avoided).collect();
@@ -156,8 +156,8 @@ impl Hub {
             .iter()
             .copied()
             .filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
-        let unable =
-            unable.filter_map(|owner| Some((owner.clone(), self.placement.unfit_reason_on(&self.site, owner, key)?)));
+        let unable = unable
+            .filter_map(|owner| Some((owner.clone(), self.placement.fitness(&self.site, owner, key).why_unfit()?)));
         for (node, reason) in failed.cloned().into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node, reason });
         }

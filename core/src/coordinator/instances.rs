@@ -350,7 +350,7 @@ impl Hub {
     pub(super) fn count_failure(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, reason: SmolStr) {
         let Some(start) = self.site.registry.winner(key).filter(|start| start.dot == dot) else { return };
 
-        let is_reported = || self.placement.failure_report_of(&self.site, &self.site.me.node, key).is_some();
+        let is_reported = || self.placement.fitness(&self.site, &self.site.me.node, key).failing().is_some();
         let limit = match self.move_after_failures.get(&start.spec.kind) {
             Some(limit) => *limit,
             // A kind with only a precondition must not stay on a node that was tried as a last resort.

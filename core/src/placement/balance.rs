@@ -104,7 +104,7 @@ impl Placement {
         while nodes.len() < site.view.wanted_copy_count() && !site.quorum().is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let mut fit = candidates.clone();
-            fit.retain(|node| !self.is_unfit(site, node, key));
+            fit.retain(|node| self.fitness(site, node, key).is_fit());
 
             let Some(chosen) = self.balancer.choose(if fit.is_empty() { &candidates } else { &fit }, &options) else {
                 break;

@@ -276,8 +276,10 @@ impl Placement {
 
         let Some(spec) = subject.spec else { return Owners::new() };
         let key = Key::new(&spec.id);
-        let is_temporary =
-            |node: &&NodeId| self.refuses_for_now(site, node, &key) && !site.view.is_cordoned_for(node, subject);
+        let is_temporary = |node: &&NodeId| {
+            self.fitness(site, node, &key).is_skipped_for_now(site.view.wanted_copy_count())
+                && !site.view.is_cordoned_for(node, subject)
+        };
         if !barred.iter().all(is_temporary) {
             return Owners::new();
         }

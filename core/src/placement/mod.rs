@@ -10,7 +10,8 @@
 //! | `notice` | lets the user's handlers run before a move |
 //! | `grants` | the pending grants of the installed view |
 //! | `pins`, `balance` | overrides of the hash ring, for operators, cordons and the load balancer |
-//! | `unfit`, `refusals` | the members that cannot run a child, or cannot take a kind |
+//! | `fitness` | whether a member can run a child, by the facts in `unfit` and `refusals` |
+//! | `substitutes` | the nodes that take the place of an owner that cannot |
 //! | `prospects` | where a refused child can go |
 //! | `steer`, `moves` | operators' requests |
 //!
@@ -19,6 +20,7 @@
 mod balance;
 mod decide;
 mod defer;
+mod fitness;
 mod grants;
 mod home;
 mod moves;
@@ -29,6 +31,7 @@ mod received_grants;
 mod refusals;
 mod sabotage;
 mod steer;
+mod substitutes;
 mod targets;
 #[cfg(test)]
 mod tests;

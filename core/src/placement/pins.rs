@@ -108,7 +108,7 @@ impl Placement {
             })
         };
         let lasts = |node: &&NodeId| {
-            site.view.is_cordoned_for(node, &subject) || self.failure_report_of(site, node, key).is_some()
+            site.view.is_cordoned_for(node, &subject) || self.fitness(site, node, key).failing().is_some()
         };
         if others.iter().all(serves) && !wanted.cordoned.iter().any(lasts) {
             return None;

@@ -51,10 +51,10 @@ impl Placement {
         let Some(subject) = site.registry.record(key).and_then(|record| record.placement_subject(key)) else {
             return false;
         };
-        let gives_way = |node: &&NodeId| **node == site.me.node || self.is_unfit(site, node, key);
+        let gives_way = |node: &&NodeId| **node == site.me.node || !self.fitness(site, node, key).is_fit();
 
         site.may_come_here(key)
-            && self.can_read(site, &site.me.node, key)
+            && self.fitness(site, &site.me.node, key).reads_spec()
             && !self.moves_to_stand_in(site, key)
             && site.view.owners(&subject).iter().all(gives_way)
     }
@@ -103,7 +103,7 @@ impl Placement {
             Some(target) => (target, self.closed_reason(site, target, &subject.spec?.kind)?.clone()),
             None => {
                 let owner = *wanted.owners.first()?;
-                (owner, self.unreadable_reason_on(site, owner, key)?)
+                (owner, self.fitness(site, owner, key).why_not_taken()?)
             }
         };
         Some(format_smolstr!("node `{node}` does not take the child: {reason}"))
@@ -114,7 +114,7 @@ impl Placement {
         let refusal = self.refusals.of_kind(site, node, &site.registry.winner(key)?.spec.kind);
         match refusal.filter(|refusal| refusal.is_whole || refusal.names(&key.id)) {
             Some(refusal) => Some(refusal.reason.clone()),
-            None => self.refusal_of(site, node, key),
+            None => self.fitness(site, node, key).why_refused(),
         }
     }
 
@@ -136,7 +136,7 @@ impl Placement {
 
         if takers.is_empty() {
             Prospect::NoOwner
-        } else if takers.iter().any(|node| self.can_read(site, node, key)) {
+        } else if takers.iter().any(|node| self.fitness(site, node, key).reads_spec()) {
             Prospect::Retries
         } else {
             Prospect::OtherRelease
@@ -154,7 +154,7 @@ impl Placement {
         let with_reason = |node: &NodeId| {
             let reason = self
                 .lasting_refusal(site, node, key)
-                .or_else(|| self.unreadable_reason_on(site, node, key))?;
+                .or_else(|| self.fitness(site, node, key).why_not_taken())?;
             Some((node.clone(), reason))
         };
 

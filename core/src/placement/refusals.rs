@@ -7,7 +7,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use smol_str::{SmolStr, format_smolstr};
+use smol_str::SmolStr;
 
 use super::Placement;
 use crate::id::{ChildId, Kind, Member, NodeId};
@@ -74,16 +74,29 @@ impl AllRefusals {
         self.of(site, node).is_some_and(|refusals| refusals.lacks(kind))
     }
 
+    /// The error for which the trials of `node` refuse the child.
+    pub(super) fn failed_move(&self, site: &Site, node: &NodeId, key: &Key, record: &Record) -> Option<&SmolStr> {
+        if !self.has_failures() {
+            return None;
+        }
+
+        let refusal = self.of_kind(site, node, &record.winner()?.spec.kind)?;
+        if refusal.retried.as_ref() == Some(&key.id) {
+            return None;
+        }
+
+        // A child that the node has already, or restarts, is not moving there.
+        let is_there = |row: &Row| site.registry.is_visible(row.host) && site.registry.node_of(row) == node;
+        let refuses_kind = refusal.is_whole && !record.rows().iter().any(is_there);
+        (refusal.names(&key.id) || refuses_kind).then_some(&refusal.reason)
+    }
+
     /// Whether the driver has named this kind as one of its own.
     pub(super) fn has_own_kind(&self, kind: &Kind) -> bool {
         self.own_kinds
             .as_ref()
             .is_some_and(|KnownKinds(kinds)| kinds.binary_search(kind).is_ok())
     }
-}
-
-fn unknown_kind(node: &NodeId, kind: &Kind) -> SmolStr {
-    format_smolstr!("node `{node}` does not know the kind `{kind}`")
 }
 
 /// Queues the children about which two versions of a member's refusals differ.
@@ -174,39 +187,6 @@ impl Placement {
         self.refusals.troubled_peers.remove(node);
     }
 
-    /// Why `node` takes no copy of the child, if it refuses the child.
-    pub(crate) fn refusal_of(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
-        self.refusals.of(site, node).filter(|refusals| !refusals.is_empty())?;
-        self.refusal_of_record(site, node, key, site.registry.record(key)?)
-    }
-
-    /// [`Self::refusal_of`] for a caller that asks about many nodes.
-    pub(super) fn refusal_of_record(&self, site: &Site, node: &NodeId, key: &Key, record: &Record) -> Option<SmolStr> {
-        let refusals = self.refusals.of(site, node)?;
-        let kind = &record.winner()?.spec.kind;
-        if refusals.lacks(kind) {
-            return Some(unknown_kind(node, kind));
-        }
-
-        if refusals.failed.is_empty() {
-            return None;
-        }
-        self.failure_on_states(site, node, key, record).cloned()
-    }
-
-    /// The part of [`Self::refusal_of`] that comes from the node's trials.
-    fn failure_on_states(&self, site: &Site, node: &NodeId, key: &Key, record: &Record) -> Option<&SmolStr> {
-        let refusal = self.refusals.of(site, node)?.of_kind(&record.winner()?.spec.kind)?;
-        if refusal.retried.as_ref() == Some(&key.id) {
-            return None;
-        }
-
-        // A child that the node has already, or restarts, is not moving there.
-        let is_there = |row: &Row| site.registry.is_visible(row.host) && site.registry.node_of(row) == node;
-        let refuses_kind = refusal.is_whole && !record.rows().iter().any(is_there);
-        (refusal.names(&key.id) || refuses_kind).then_some(&refusal.reason)
-    }
-
     /// Whether this node's trials refuse the child.
     pub(crate) fn has_announced_failure_on(&self, site: &Site, key: &Key) -> bool {
         if self.refusals.own.failed.is_empty() {
@@ -214,7 +194,7 @@ impl Placement {
         }
 
         let record = site.registry.record(key);
-        record.is_some_and(|record| self.failure_on_states(site, &site.me.node, key, record).is_some())
+        record.is_some_and(|record| self.refusals.failed_move(site, &site.me.node, key, record).is_some())
     }
 
     /// Why the trials of `node` refuse the whole kind, if they do.

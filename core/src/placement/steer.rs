@@ -167,7 +167,7 @@ impl Placement {
         if !site.view.can_own(to, subject) {
             return Err(SteerError::NotAMember(to.clone()));
         }
-        if let Some(reason) = self.unreadable_reason_on(site, to, key) {
+        if let Some(reason) = self.fitness(site, to, key).why_not_taken() {
             return Err(SteerError::Unreadable { id: key.id.clone(), node: to.clone(), reason });
         }
 
@@ -218,11 +218,15 @@ impl Placement {
         let is_late = matches!(outcome, Some(Err(SteerError::Timeout(_))));
         let refusal = || {
             // A node on which the move has failed tries again, so its refusal only explains a timeout.
-            let node = to.filter(|node| is_late || outcome.is_none() && !self.refuses_for_now(site, node, &key))?;
+            let node = to.filter(|node| {
+                is_late
+                    || outcome.is_none()
+                        && !self.fitness(site, node, &key).is_skipped_for_now(site.view.wanted_copy_count())
+            })?;
             let reason = if is_late {
                 self.lasting_refusal(site, &node, &key)
             } else {
-                self.refusal_of(site, &node, &key)
+                self.fitness(site, &node, &key).why_refused()
             }?;
             Some(Err(SteerError::Unreadable { id: key.id.clone(), node, reason }))
         };

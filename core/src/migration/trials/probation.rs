@@ -311,5 +311,5 @@ fn is_awaited(site: &Site, placement: &Placement, evidence: &Evidence<'_>, key: 
         && !serves_here
         && site.owns(key)
         && site.may_come_here(key)
-        && !placement.is_unfit(site, &site.me.node, key)
+        && placement.fitness(site, &site.me.node, key).is_fit()
 }

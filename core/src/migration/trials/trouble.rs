@@ -102,6 +102,16 @@ impl FailedIn {
     }
 }
 
+/// How an open try stands.
+enum Try {
+    /// The try can bring no verdict.
+    Moot,
+    InTime,
+    /// The try has had its time, but must stay open.
+    UnderWay,
+    Expired,
+}
+
 /// The result of one slice of a search.
 enum Search {
     Found(Key),
@@ -286,7 +296,7 @@ impl Trouble {
             // The next complete view reviews all failures again.
             let may_be_due = !site.view.is_complete() || site.may_come_here(&key);
             // The report of unreadable arguments lasts, so no try could ever end this failure.
-            let may_try_again = placement.can_read(site, &site.me.node, &key);
+            let may_try_again = placement.fitness(site, &site.me.node, &key).reads_spec();
             if !(is_same_start && may_be_due && may_try_again) {
                 self.failures.remove(&key);
             }
@@ -294,32 +304,32 @@ impl Trouble {
     }
 
     fn advance_retry(&mut self, facts: Facts<'_>, successors: &Successors, kind: &Kind) {
-        let Facts { now, site, .. } = facts;
+        let now = facts.now;
         match &mut self.retry {
-            Retry::Paused { until } if now < *until => return,
-            // The next try must see where the children go without this one.
-            Retry::Open { key, .. } if !site.may_come_here(key) => return self.retry = Retry::Paused { until: now },
-            // A child that had not served before brings no state and no verdict.
-            Retry::Open { key, .. } if serves_without_trial(site, successors, key) => {
-                return self.retry = Retry::Paused { until: now };
-            }
-            Retry::Open { review_at, .. } if now < *review_at => return,
-            Retry::Open { key, review_at } if holds_try(facts, successors, key) => {
-                *review_at = now + RETRY_TIMEOUT;
-                return;
-            }
-            // A successor that has started keeps its place, so its move can still succeed.
-            Retry::Open { .. } => return self.back_off(now),
-            Retry::Paused { .. } | Retry::Searching => {}
+            Retry::Paused { until } if now < *until => {}
+            Retry::Paused { .. } | Retry::Searching => self.begin_try(facts, kind),
+            Retry::Open { key, review_at } => match judge_try(facts, successors, key, *review_at) {
+                Try::Moot => self.retry = Retry::Paused { until: now },
+                Try::InTime => {}
+                Try::UnderWay => *review_at = now + RETRY_TIMEOUT,
+                // A successor that has started keeps its place, so its move can still succeed.
+                Try::Expired => self.back_off(now),
+            },
         }
+    }
 
+    fn begin_try(&mut self, facts: Facts<'_>, kind: &Kind) {
+        let Facts { now, site, .. } = facts;
         let search = if self.wants_untried_child(site) {
             self.search(facts, kind)
         } else {
             Search::Exhausted
         };
         let next = match search {
-            Search::Unfinished => return self.retry = Retry::Searching,
+            Search::Unfinished => {
+                self.retry = Retry::Searching;
+                return;
+            }
             Search::Found(key) => Some(key),
             Search::Exhausted => self.next_failed_child(facts),
         };
@@ -397,6 +407,20 @@ impl Trouble {
             .filter(|key| site.may_come_here(key))
             .find(|key| has_waited || !placement.moves_to_stand_in(site, key))
             .cloned()
+    }
+}
+
+fn judge_try(facts: Facts<'_>, successors: &Successors, key: &Key, review_at: Time) -> Try {
+    // The next try must see where the children go without one that is no longer due. And a child that had not served
+    // before brings no state.
+    if !facts.site.may_come_here(key) || serves_without_trial(facts.site, successors, key) {
+        Try::Moot
+    } else if facts.now < review_at {
+        Try::InTime
+    } else if holds_try(facts, successors, key) {
+        Try::UnderWay
+    } else {
+        Try::Expired
     }
 }
 

@@ -43,10 +43,6 @@ pub struct Refusal {
 }
 
 impl Refusals {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.known.is_none() && self.failed.is_empty()
-    }
-
     pub(crate) fn lacks(&self, kind: &Kind) -> bool {
         self.known.as_ref().is_some_and(|known| known.0.binary_search(kind).is_err())
     }
