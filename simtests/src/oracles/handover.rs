@@ -56,7 +56,7 @@ impl Oracle for LastCopyStays {
 }
 
 /// FROZEN: a copy that was frozen (paused) for a move is ended only if another copy has begun to serve since, or if
-/// the copy has failed to resume.
+/// the copy has failed to resume. A leaving node also ends copies to deposit their states, which HANDOVER follows.
 #[derive(Debug, Default)]
 pub(super) struct FrozenNeedsSuccessor {
     frozen: BTreeMap<Key, u64>,
@@ -87,7 +87,8 @@ impl Oracle for FrozenNeedsSuccessor {
             }
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
                 let key = key_of(truth, host, *sequence);
-                let Some(since) = self.frozen.get(&key).filter(|_| truth.bounds.hot) else { return };
+                let stays = truth.hosts[host].phase != Some(Phase::Leaving);
+                let Some(since) = self.frozen.get(&key).filter(|_| truth.bounds.hot && stays) else { return };
                 let served =
                     |(_, other): (&Key, &Instance)| other.serves() || other.up_at.is_some_and(|up| up >= *since);
                 let let_serve = self.serve_ordered_at.get(id).is_some_and(|at| at >= since);
