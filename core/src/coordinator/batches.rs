@@ -161,6 +161,7 @@ impl Hub {
         let is_behind = peer.is_some_and(|peer| peer.channel.inbound().is_stale_batch(batch));
         if let Some(host) = peer.and_then(|peer| peer.channel.inbound().host()) {
             let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
+            let deposits: BTreeSet<u64> = batch.deposits.iter().copied().collect();
             for row in &batch.rows {
                 if is_behind {
                     reached!(RowBehindRumor);
@@ -171,7 +172,11 @@ impl Hub {
                 if let Some(dot) = resolve(&origins, row.dot)
                     && self.site.registry.has_room_for_row(host, &row.id)
                 {
-                    self.apply_row(step, from, host, dot, row, restarted.contains(&row.sequence));
+                    let mut new = Row::new(host, dot, row.sequence, row.lineage, row.token);
+                    new.role = row.role;
+                    new.state = row.state;
+                    new.is_deposit = deposits.contains(&row.sequence);
+                    self.apply_row(step, from, Key::new(&row.id), new, restarted.contains(&row.sequence));
                 }
             }
 
@@ -183,6 +188,16 @@ impl Hub {
         for failure in &batch.failures {
             if let Some(dot) = resolve(&origins, failure.dot) {
                 self.remote_start_failed(step, from, &failure.id, dot, failure.reason.clone());
+            }
+        }
+
+        for WireFailure { id, dot, reason } in &batch.waiting {
+            let key = Key::new(id);
+            let is_current = |dot| self.site.registry.record(&key).is_some_and(|record| record.has(dot));
+            if resolve(&origins, *dot).is_some_and(is_current) {
+                self.site
+                    .supervisor
+                    .note_waiting_state(&key, from, truncate_error(reason.clone()));
             }
         }
 

@@ -49,11 +49,6 @@ impl Hub {
         self.with_routes(|calls, routes| calls.mailbox_returned(step, routes, sequence, queued, has_ended));
     }
 
-    /// Lets the moves of this leaving node wait for arriving casts, for a third of the time up to `deadline`.
-    pub(crate) fn limit_move_delay(&mut self, now: Time, deadline: Time) {
-        self.calls.limit_move_delay(now + deadline.since(now) / 3);
-    }
-
     /// How many messages this node has dropped without their senders' knowledge, for each cause that has occurred.
     pub fn dropped(&self) -> impl Iterator<Item = (DropCause, u64)> {
         self.calls.dropped()

@@ -84,6 +84,7 @@ impl Hub {
 
         self.site.sync.forget_member(&member.node);
         self.placement.forget_load(&member.node);
+        self.placement.forget_depositor(&member.node);
         self.placement.forget_refusals(&member.node);
         self.calls.member_down(step, member);
         self.requests.wake_unacked();

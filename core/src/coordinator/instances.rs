@@ -74,7 +74,7 @@ impl Hub {
     }
 
     /// Issues a fencing token for a child. Without one, the child waits until the view is confirmed again.
-    fn issue_child_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
+    pub(super) fn issue_child_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
         let token = self.site.membership.issue_token(step);
         if token.is_none() {
             self.work.await_view(key);
@@ -369,7 +369,12 @@ impl Hub {
         self.migrations.keep_state(step.now, &self.site, key, sequence);
         self.site.supervisor.keep_state(sequence);
         self.trials.instance_ended(sequence);
-        self.site.registry.edit_own_row(key, |row| row.state = RowState::Kept);
+
+        let is_deposit = self.migrations.source(sequence).is_some_and(|source| source.is_deposit);
+        self.site.registry.edit_own_row(key, |row| {
+            row.state = RowState::Kept;
+            row.is_deposit = is_deposit;
+        });
         self.publish_row(key);
         step.queue_reconcile(key);
     }

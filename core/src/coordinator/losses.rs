@@ -8,7 +8,6 @@ use crate::api::status::account::{Loss, Lost};
 use crate::coordinator::Hub;
 use crate::driver::{DropCause, Effects, StopReason};
 use crate::id::ChildId;
-use crate::placement::Prospect;
 use crate::registry::Key;
 use crate::step::Step;
 use crate::time::Time;
@@ -26,6 +25,11 @@ impl Hub {
 
     pub(crate) fn keeps_losses(&self) -> bool {
         self.losses.is_some()
+    }
+
+    /// Whether members have dropped out without a leave, so that they may still run behind a cut.
+    pub(crate) fn has_lost_members(&self) -> bool {
+        !self.site.quorum().lost_members().is_empty()
     }
 
     pub(crate) fn take_losses(&mut self) -> Vec<Lost> {
@@ -89,12 +93,8 @@ impl Hub {
             return;
         }
 
-        // A child whose takers have only failed on it does not wait for this node's return. It starts there without its
-        // state, which is no expected loss.
         let is_unplaced = why == StopReason::Leaving && !self.site.serves_elsewhere(key);
-        let is_refused =
-            || self.site.move_settings(key).hands_over && self.placement.prospect(&self.site, key) == Prospect::Retries;
-        if is_unplaced && !is_refused() {
+        if is_unplaced {
             self.note_loss(key.id.clone(), Loss::Unplaced);
         }
 
@@ -134,13 +134,13 @@ impl Hub {
     }
 
     /// Sends the account to the members that stay, since this node's counters and findings end with it.
-    pub(crate) fn send_account(&self, now: Time, account: LeaveAccount, effects: &mut Effects) {
+    pub(crate) fn send_account(&self, now: Time, account: &LeaveAccount, effects: &mut Effects) {
         let step = &mut Step::new(self.site.config().id.clone(), now, effects);
         for peer in self.site.peers.accepted() {
             let stays = peer.phase() != Some(Phase::Leaving);
             if stays {
                 // A full link may be the very cause of the loss, so the account must not wait in its queue.
-                step.send_priority(&peer.member, HubMessage::LeaveAccount(account));
+                step.send_priority(&peer.member, HubMessage::LeaveAccount(account.losses()));
             }
         }
     }

@@ -9,12 +9,11 @@ use crate::coordinator::Hub;
 use crate::driver::{Effect, Queued, StopReason};
 use crate::id::ChildId;
 use crate::migration::trials::{FailedIn, Origin};
-use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF, TakerWait};
+use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF};
 use crate::registry::Key;
 use crate::site::supervision::announce_started;
 use crate::steering::SteerError;
 use crate::step::Step;
-use crate::time::Time;
 use crate::wire::protocol::{Act, HubMessage, RowState};
 
 impl Hub {
@@ -45,6 +44,12 @@ impl Hub {
             HandoverAction::BackOff => self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF),
             HandoverAction::Thaw => self.thaw(step, key, sequence),
             HandoverAction::Retry(wait) => {
+                // A longer pause could outlast a leave.
+                let wait = if self.migrations.is_leaving() {
+                    wait.min(RETRY_BACKOFF)
+                } else {
+                    wait
+                };
                 self.site.supervisor.back_off(key, step.now + wait);
                 if !sabotaged!(self, StayFrozen) {
                     self.thaw(step, key, sequence);
@@ -65,22 +70,6 @@ impl Hub {
                 self.abort_standby(step, key, sequence);
                 step.send(&to, message);
             }
-        }
-    }
-
-    /// Lets the copies of this leaving node wait for a member that can take their states.
-    pub(crate) fn await_successors(&mut self, wait: TakerWait) {
-        // A forced leave lets some of the copies end that have waited so far.
-        if let Some(TakerWait::ForAnyTaker { .. }) = self.migrations.taker_wait() {
-            self.work.reconcile_all();
-        }
-        self.migrations.await_takers(wait);
-    }
-
-    /// Lets those copies end, if their deadline has passed.
-    pub(super) fn end_successor_wait(&mut self, now: Time) {
-        if self.migrations.end_wait_for_takers(now) {
-            self.work.reconcile_all();
         }
     }
 
@@ -140,6 +129,12 @@ impl Hub {
 
     /// Starts a copy with the state that this node has kept.
     fn start_from_kept_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        // A keeper need not have the child's kind. The home finds another node once there is one.
+        let is_deposit = self.migrations.source(sequence).is_some_and(|source| source.is_deposit);
+        if is_deposit && !self.placement.fitness(&self.site, &self.site.me.node, key).reads_spec() {
+            return;
+        }
+
         if self.site.quorum().next_token().is_none() {
             // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
             // the copy would not start, and the state would be lost.
@@ -154,7 +149,9 @@ impl Hub {
         if let Some(begun) = begun
             && let Some(left) = left
         {
-            self.trials.successors_mut().set_origin(begun, Origin::ThisNode);
+            if !left.is_deposit {
+                self.trials.successors_mut().set_origin(begun, Origin::ThisNode);
+            }
             self.migrations.inherit(step.now, begun, (self.site.me.clone(), sequence), left);
         }
         self.publish_row(key);

@@ -14,6 +14,7 @@
 //! | `facts`, `lock`, `claims` | act on a change of the membership |
 //! | `events`, `requests`, `metadata` | instances' reports and callers' requests |
 //! | `reconcile` | decides on each child that an input has queued |
+//! | `deposits` | the stages of a leave, and the holders of other leavers' states |
 //! | `migration`, `serving`, `instances`, `ends` | move, start and stop a local instance |
 //! | `trials` | whether this node can take the children that move here |
 //! | `rows`, `declarations` | change the registry |
@@ -25,6 +26,7 @@ mod calls;
 mod claims;
 mod declarations;
 mod defects;
+mod deposits;
 mod ends;
 mod events;
 mod explain;

@@ -131,8 +131,7 @@ impl Hub {
         }
 
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
-        let prospect = || self.placement.prospect(&self.site, key);
-        let act = act.filter(|act| !self.migrations.awaits_taker(&self.site, key, mine, act, prospect));
+        let act = self.migrations.act_in_leave(&self.site, key, mine, act);
         if self.migrations.source(sequence).is_some() {
             self.migrations
                 .note_hold_up(sequence, || self.placement.hold_up(&self.site, key));
@@ -146,6 +145,7 @@ impl Hub {
         // Kept casts go only to an active copy, so a passive copy would wait for its own successor.
         let awaits_casts = mine.role == Role::Active && self.calls.delays_move(key);
         if mine.state == RowState::Running
+            && !self.migrations.is_leave_urgent()
             && (moves && awaits_casts
                 || self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())
                 || self
@@ -159,6 +159,11 @@ impl Hub {
             (_, Some(Act::End(why))) => self.stop_granted(step, key, mine, why),
             (RowState::Running, Some(Act::Promote)) => self.change_role(step, key, Role::Active),
             (RowState::Running, Some(Act::Demote)) => self.change_role(step, key, Role::Passive),
+            (RowState::Starting | RowState::Standby, Some(Act::Hold))
+                if !self.migrations.inherits(sequence) && !mine.is_deposit =>
+            {
+                self.hold_with_standby(step, key, sequence)
+            }
             (RowState::Starting, _) if mine.awaits_restart() => self.restart_reserved(step, key, sequence),
             (_, act) => {
                 let next = self.migrations.advance(step, &self.site, &mut self.work, key, mine, act);
@@ -175,6 +180,7 @@ impl Hub {
             Act::Replace => Some(MoveBudget::Start),
             Act::StandBy { inherits: true } => Some(MoveBudget::Inherit),
             Act::StandBy { inherits: false } => Some(MoveBudget::StandBy),
+            Act::Hold => return self.hold_granted(step, key),
             _ => return,
         };
 
@@ -198,6 +204,14 @@ impl Hub {
             "[granted] a copy starts in an incomplete view, without continuity"
         );
         self.start_instance(step, key, act);
+    }
+
+    /// A holder runs no user code, so neither a refusal nor a back-off concerns it.
+    fn hold_granted(&mut self, step: &mut Step<'_>, key: &Key) {
+        let is_locked = self.site.quorum().is_locked();
+        if !is_locked && self.migrations.admit_or_queue(self.site.config(), MoveBudget::Hold, key) {
+            self.add_holder(step, key);
+        }
     }
 
     fn stop_granted(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {

@@ -251,7 +251,7 @@ impl Hub {
     pub(super) fn expire_get_or_starts(&mut self, step: &mut Step<'_>) {
         for _ in 0..self.site.config().children_per_slice() {
             let Some(number) = self.get_or_starts.next_due(step.now) else { break };
-            if !self.get_or_starts.try_answer(step, &self.site, number) {
+            if !self.get_or_starts.answer_due(step, &self.site, &self.placement, number) {
                 self.ask_starter(step, number);
             }
         }

@@ -5,12 +5,12 @@ use smallvec::SmallVec;
 use crate::coordinator::Hub;
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
-use crate::registry::{Dot, HostIx, Key, ME, Row};
+use crate::registry::{HostIx, Key, ME, Row};
 use crate::spec::Role;
 use crate::step::Step;
 use crate::step::work::Job;
 use crate::sync::stream::Inbound;
-use crate::wire::protocol::{Phase, RowState, WireRow};
+use crate::wire::protocol::{Phase, RowState};
 
 /// How a member's new row for a child differs from its previous row.
 #[derive(Clone, Copy)]
@@ -63,19 +63,8 @@ impl RowChange {
 }
 
 impl Hub {
-    pub(super) fn apply_row(
-        &mut self,
-        step: &mut Step<'_>,
-        from: &NodeId,
-        host: HostIx,
-        dot: Dot,
-        received: &WireRow,
-        restarted: bool,
-    ) {
-        let key = Key::new(&received.id);
-        let mut row = Row::new(host, dot, received.sequence, received.lineage, received.token);
-        row.role = received.role;
-        row.state = received.state;
+    pub(super) fn apply_row(&mut self, step: &mut Step<'_>, from: &NodeId, key: Key, mut row: Row, restarted: bool) {
+        let host = row.host;
         self.site.membership.record_row_token(row.lineage, row.token);
 
         // Remove the rows that the member wrote before it raised its boot number. Its pids are unchanged, and a pid
@@ -89,6 +78,7 @@ impl Hub {
         self.placement.claim_reported(&key, from, row.stamp());
 
         if row.state == RowState::Kept {
+            self.migrations.receiver_serves(&self.site, &key, &row);
             self.monitors.row_ended(step.now, &self.site.registry, &row);
         }
         step.queue_reconcile(&key);

@@ -9,8 +9,8 @@ use crate::coordinator::Hub;
 use crate::driver::{Effect, StopReason};
 use crate::migration::trials::FailedIn;
 use crate::migration::{Beginning, RETRY_BACKOFF, emit_serve};
-use crate::placement::Prospect;
 use crate::registry::Key;
+use crate::site::supervision::LocalInstance;
 use crate::step::{Step, truncate_error};
 use crate::wire::protocol::{Phase, RowState};
 
@@ -24,6 +24,7 @@ impl Hub {
         );
 
         match self.migrations.beginning_of(sequence) {
+            Some(_) if self.migrations.is_holder(sequence) => self.keep_deposit(step, key, sequence),
             Some(Beginning::Asked) if self.must_pass_orphan_on(key, sequence) => {
                 self.stop_instance(step, key, sequence, StopReason::NotNeeded);
             }
@@ -34,12 +35,25 @@ impl Hub {
         }
     }
 
+    /// Keeps the state of a holder that may serve. The home then decides where the child runs.
+    fn keep_deposit(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        self.migrations.take_deposit(step, &self.site, sequence);
+
+        let has_no_instance = self.site.supervisor.get(sequence).is_some_and(LocalInstance::is_placeholder);
+        if has_no_instance && self.migrations.keep_inherited_state(&self.site, key, sequence) {
+            return self.keep_state(step, key, sequence);
+        }
+
+        // The state outlives the instance of a former standby.
+        self.stop_instance(step, key, sequence, StopReason::NotNeeded);
+    }
+
     /// A callback may outlast this node's leave, and no other node has the state. Once the standby has ended, this node
     /// keeps the state, and hands it over like any other.
     fn must_pass_orphan_on(&self, key: &Key, sequence: u64) -> bool {
         self.site.phase == Phase::Leaving
-            && self.migrations.holds_orphan(&self.site, key, sequence)
-            && self.placement.prospect(&self.site, key) == Prospect::Retries
+            && (self.migrations.inherits(sequence) || self.migrations.holds_orphan(&self.site, key, sequence))
+            && (self.site.has_keeper() || self.site.has_taker())
     }
 
     fn ask_standby_to_begin(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {

@@ -12,7 +12,7 @@ use crate::membership::peers::departure::NeededForQuorum;
 use crate::membership::peers::forget::Crowded;
 use crate::membership::peers::peer::Peer;
 use crate::membership::peers::readiness::NotReady;
-use crate::membership::peers::takeover::{LastCopies, Mismatch, NotTaking};
+use crate::membership::peers::takeover::Mismatch;
 use crate::membership::peers::{Peers, Presence};
 use crate::migration::WaitingState;
 use crate::migration::trials::RefusedState;
@@ -129,10 +129,6 @@ impl Hub {
 
     /// How many children run on this node and have no running copy on any node that is not leaving.
     pub(crate) fn last_copy_count(&self) -> u64 {
-        self.last_copies().count() as u64
-    }
-
-    fn last_copies(&self) -> impl Iterator<Item = &Key> {
         let elsewhere = |key: &Key| {
             self.site
                 .registry
@@ -145,26 +141,8 @@ impl Hub {
             .supervisor
             .iter()
             .filter(|(sequence, local)| !local.is_kept_state || self.migrations.is_waiting(*sequence))
-            .filter(move |(_, local)| !elsewhere(&local.key))
-            .map(|(_, local)| &local.key)
-    }
-
-    /// The last copies that all other nodes refuse, with the reasons for the first of those children.
-    pub(crate) fn refused_last_copies(&self) -> Option<LastCopies> {
-        if !self.placement.may_lack_takers(&self.site) {
-            return None;
-        }
-
-        let mut refused = self
-            .last_copies()
-            .filter_map(|key| self.placement.refusing_takers(&self.site, key));
-        let first = refused.next()?;
-        let others = first.into_iter().map(|(node, reason)| (node, NotTaking::Refuses(reason)));
-        Some(LastCopies {
-            hub: self.site.config().id.clone(),
-            children: 1 + refused.count() as u64,
-            others: others.collect(),
-        })
+            .filter(|(_, local)| !elsewhere(&local.key))
+            .count() as u64
     }
 
     /// The members that run this hub with other settings, sorted by name. The hub reports each by a

@@ -113,6 +113,8 @@ impl Hub {
         self.advance_view(step);
         // After the view, because a new node's wait for its first states begins when it is otherwise ready.
         self.review_trials(step);
+        // After the inputs, which may have completed deposits.
+        self.migrations.admit_delayed_deposits(step, &self.site);
         self.reconcile_dirty(step);
         // After the inputs and the backlog, which may have ended moves and so made room for waiting ones.
         self.reconcile_throttled(step);

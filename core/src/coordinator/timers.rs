@@ -27,7 +27,7 @@ enum Timer {
     /// The user's handlers have not answered an `Alter`.
     Alter,
     /// A part of a state handover times out: taking a snapshot, transferring it, keeping it for a successor, or waiting
-    /// for a taker or after the hub was locked.
+    /// after the hub was locked. Or the next stage of a leave begins.
     Handover,
     /// A successor becomes slow, a refused child is tried again, or a stage of a new node's probation ends.
     Trials,
@@ -201,7 +201,7 @@ impl Hub {
             Timer::Retransmit => self.retransmit_to_peers(step),
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {
-                self.end_successor_wait(step.now);
+                self.advance_leave(step);
                 let (sources, takers) = self.migrations.due(step.now, self.site.config().children_per_slice());
                 for sequence in sources {
                     let next = self.migrations.expire_source(step, &self.site, sequence);

@@ -1,10 +1,9 @@
 //! Reports the fates of successors to the trials, and turns their verdicts into this node's refusals.
 
-use smol_str::{SmolStr, format_smolstr};
+use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
 use crate::id::ChildId;
-use crate::migration::STATE_WAITS;
 use crate::migration::trials::{Facts, FailedIn};
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
@@ -40,9 +39,11 @@ impl Hub {
 
         // The callers' nodes name this cause in their errors.
         let Some(dot) = self.site.registry.own_row(key).map(|row| row.dot()) else { return };
-        let reason = truncate_error(format_smolstr!("{STATE_WAITS}{reason}"));
-        self.outbox.add_failure(&self.site.registry, &key.id, dot, reason.clone());
-        self.site.supervisor.note_failure(key, &self.site.membership.me.node, reason);
+        let reason = truncate_error(reason);
+        self.outbox.add_waiting_state(&self.site.registry, &key.id, dot, reason.clone());
+        self.site
+            .supervisor
+            .note_waiting_state(key, &self.site.membership.me.node, reason);
     }
 
     pub(super) fn note_unreadable_spec(&mut self, step: &Step<'_>, id: &ChildId) {

@@ -9,6 +9,9 @@ use crate::site::Site;
 use crate::time::Time;
 use crate::wire::protocol::Act;
 
+/// How many snapshots a node that deposits its states requests at once while their usual size is unknown.
+const MAX_UNSIZED_DEPOSITS: usize = 256;
+
 impl Migrations {
     /// Queues a child until this budget has room for its move.
     pub(crate) fn enqueue(&mut self, budget: MoveBudget, key: &Key) {
@@ -44,6 +47,15 @@ impl Migrations {
             None => MAX_UNSIZED_SNAPSHOTS,
         };
         len == 0 || asked < blind && bytes_held < bytes && len < most
+    }
+
+    /// A node that deposits its states is limited by memory alone, once it knows their usual size.
+    fn may_snapshot_for_deposit(&self) -> bool {
+        let asked = self.sources.tally(false).pending_snapshots;
+        match self.usual_snapshot_size {
+            Some(usual) => self.sources.kept_bytes().saturating_add(asked.saturating_mul(usual)) < MAX_KEPT_BYTES,
+            None => asked < MAX_UNSIZED_DEPOSITS,
+        }
     }
 
     /// Whether one more copy may be ended so that another can start elsewhere.
@@ -129,12 +141,14 @@ impl Migrations {
         match budget {
             // A copy that serves is safer than one more state that may have to wait.
             MoveBudget::Snapshot if self.sources.kept_bytes() >= MAX_KEPT_BYTES => false,
+            MoveBudget::Snapshot if self.is_depositing() => self.may_snapshot_for_deposit(),
             MoveBudget::Snapshot => self.may_take_snapshot(most, config.scaled_limit(MAX_TOTAL_STATE_BYTES), false),
             MoveBudget::Yield => self.may_take_snapshot(most, config.scaled_limit(MAX_TOTAL_STATE_BYTES), true),
             MoveBudget::StandBy => self.may_stand_by(most, false),
             MoveBudget::Inherit => self.may_stand_by(most, true),
             MoveBudget::Start => self.may_start_replacement(most),
-            MoveBudget::Leave => self.may_end_for_move(most),
+            MoveBudget::Leave => self.is_depositing() || self.may_end_for_move(most),
+            MoveBudget::Hold => self.holders.has_room(),
         }
     }
 

@@ -337,7 +337,6 @@ impl Migrations {
                 let until = step.now + site.move_settings(key).state_ttl;
                 if let Some(source) = self.source_mut(sequence) {
                     source.stage_deadline = Some(until);
-                    source.waits_since = Some(step.now);
                     source.has_successor_started = false;
                     source.is_proven_newest = true;
                 }

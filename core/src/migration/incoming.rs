@@ -36,7 +36,7 @@ impl Header<'_> {
 
     /// The local instance that a message addresses.
     pub(crate) fn local_instance(&self, received: &HandoverStep) -> u64 {
-        if matches!(received, HandoverStep::Ack { .. } | HandoverStep::Taken(_)) {
+        if matches!(received, HandoverStep::Ack { .. } | HandoverStep::Taken(_) | HandoverStep::Keeps) {
             self.source
         } else {
             self.to
@@ -97,6 +97,7 @@ impl Migrations {
             HandoverStep::Ack { .. } | HandoverStep::Taken(_) if !self.awaits_answer(header) => {}
             HandoverStep::Ack { upto, granted } => self.chunks_acknowledged(step, site, source, upto, granted),
             HandoverStep::Taken(result) => return self.receiver_answered(step, site, source, result),
+            HandoverStep::Keeps => self.deposit_confirmed(step, header),
             // All remaining kinds of message address an instance on this node. Ignore them if that instance does not
             // exist.
             _ if site.supervisor.get(to).is_none_or(|local| local.key != key) => {}
@@ -116,6 +117,7 @@ impl Migrations {
                 let offer = Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state };
                 return self.state_offered(step, site, &key, to, offer);
             }
+            HandoverStep::Commit if self.has_taken_deposit(header) => self.confirm_deposit(step, site, to),
             _ if site.is_ending(to) => {}
             HandoverStep::Chunk { offset, bytes } => {
                 if let Some(transfer) = self.transfer(header) {
@@ -136,11 +138,11 @@ impl Migrations {
         None
     }
 
-    fn transfer(&mut self, header: Header<'_>) -> Option<&mut Transfer> {
+    pub(super) fn transfer(&mut self, header: Header<'_>) -> Option<&mut Transfer> {
         self.taker_mut(header.to)?.transfer_of(&header.sender(), header.attempt)
     }
 
-    fn state_offered(
+    pub(super) fn state_offered(
         &mut self,
         step: &mut Step<'_>,
         site: &Site,
@@ -203,7 +205,12 @@ impl Migrations {
             taker.transfer = None;
         }
 
-        if !self.may_receive(site.config(), len) {
+        let has_room = if self.is_holder(to) {
+            self.admit_deposit(site.config(), to, offer)
+        } else {
+            self.may_receive(site.config(), len)
+        };
+        if !has_room {
             if !standby {
                 self.end_taker(header.to);
             }
@@ -263,11 +270,17 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let deadline = site.move_settings(key).query_timeout;
         let holds_snapshot = self.is_standby(sequence) && !self.inherits(sequence);
+        let is_holder = self.is_holder(sequence);
         let taker = self.taker_mut(sequence)?;
         let transfer = taker.transfer.as_mut()?;
         let why = transfer.purpose.clone();
         match transfer.take_complete_state(step.now + deadline) {
             None => None,
+            Some(Ok(state)) if is_holder => {
+                transfer.snapshot = Some(state);
+                self.holders.free_room(sequence);
+                self.state_taken(step, site, sequence, Ok(()))
+            }
             Some(Ok(mut state)) => {
                 transfer.snapshot = holds_snapshot.then(|| state.clone());
                 let mut belongings = Belongings::split_from(&mut state, transfer.state.belongings);
@@ -306,7 +319,7 @@ impl Migrations {
         None
     }
 
-    fn state_taken(
+    pub(super) fn state_taken(
         &mut self,
         step: &mut Step<'_>,
         site: &Site,

@@ -1,11 +1,14 @@
 //! The state of a copy that has ended: this node keeps it for the next owner, or starts a copy with it again.
 
+use alloc::collections::BTreeMap;
+
 use smol_str::SmolStr;
 
 use crate::api::status::account::Loss;
 use crate::config::HubConfig;
 use crate::driver::{StateUse, StopReason};
 use crate::hook::HookEvent;
+use crate::id::NodeId;
 use crate::migration::{HandoverAction, InstanceRef, Migrations, MoveBudget, Source, Stage, Transfer, TransferStage};
 use crate::registry::{Key, Row};
 use crate::site::Site;
@@ -16,6 +19,11 @@ use crate::wire::protocol::RowState;
 impl Migrations {
     pub(crate) fn lost_states(&self) -> u64 {
         self.lost_states
+    }
+
+    /// How many of this node's states each member has confirmed as deposits.
+    pub(crate) fn keepers(&self) -> &BTreeMap<NodeId, u64> {
+        &self.keepers
     }
 
     pub(crate) fn is_frozen(&self, sequence: u64) -> bool {
@@ -41,12 +49,9 @@ impl Migrations {
         let source = self
             .source_mut(sequence)
             .filter(|source| source.stage == Stage::Frozen && !source.is_delivered());
-        source
-            .map(|source| {
-                source.stage = Stage::Ending;
-                source.stage_deadline = None;
-            })
-            .is_some()
+        let Some(source) = source else { return false };
+        source.enter_ending();
+        true
     }
 
     /// Whether a standby takes over a state that this node has kept.
@@ -67,10 +72,8 @@ impl Migrations {
         let span = site.move_settings(key).state_ttl;
         let token = site.registry.own_row(key).map(|row| site.registry.token(row));
         if let Some(source) = self.source_mut(sequence) {
-            source.stage = Stage::Kept;
-            // A state that was already kept once expires at its original deadline, and retains its original token.
-            source.stage_deadline.get_or_insert(now + span);
-            source.waits_since.get_or_insert(now);
+            source.enter_kept(now + span);
+            // A state that was already kept once retains its original token.
             source.token = source.token.take().or(token);
         }
     }
@@ -165,7 +168,7 @@ impl Migrations {
     pub(crate) fn keep_inherited_state(&mut self, site: &Site, key: &Key, sequence: u64) -> bool {
         let inherited = self.taker_mut(sequence).and_then(|taker| taker.inherited_state.take());
         let Some(mut left) = inherited else { return false };
-        left.stage = Stage::Ending;
+        left.enter_ending_after_try();
         self.add_source(sequence, left);
 
         let kept = self.keeps_state(site, key, sequence);

@@ -84,8 +84,7 @@ impl Migrations {
 
         match self.source_mut(sequence) {
             Some(source) if matches!(source.stage, Stage::Frozen | Stage::Resuming) && source.state().is_some() => {
-                source.stage = Stage::Ending;
-                source.stage_deadline = None;
+                source.enter_ending();
                 Some(HandoverAction::Stop(StopReason::Locked))
             }
             // No snapshot is needed: this copy was started with a kept state, which is kept again when the copy ends.
@@ -111,9 +110,7 @@ impl Migrations {
         }
 
         let source = self.source_mut(sequence)?;
-        source.stage = Stage::Saving;
-        source.frozen_since = step.now;
-        source.stage_deadline = Some(step.now + deadline);
+        source.enter_saving(step.now, deadline);
 
         let attempt = source.attempt;
         self.proof.add_unproven(sequence, None);
@@ -153,9 +150,10 @@ impl Migrations {
         let Some(source) = self.source_mut(sequence).filter(|source| source.stage == Stage::Saving) else {
             return;
         };
-        source.stage = Stage::Ending;
+        let is_stopped = source.stage_deadline.is_none();
+        source.enter_ending();
 
-        if source.stage_deadline.take().is_some() {
+        if !is_stopped {
             stop_after_snapshot(step, config, source, sequence);
         }
     }

@@ -2,6 +2,7 @@
 //! over a state (`taker`). The correctness argument is in `docs/internals/ALGORITHM.md`, "Handover".
 
 mod budget;
+mod deposits;
 mod freshness;
 mod history;
 mod incoming;
@@ -14,6 +15,7 @@ mod outgoing;
 mod send;
 mod source;
 mod sources;
+mod stage;
 mod taker;
 #[cfg(test)]
 mod tests;
@@ -30,21 +32,22 @@ use smol_str::SmolStr;
 
 use crate::driver::StopReason;
 use crate::hashing::stable_hash;
-use crate::id::{Member, Token};
+use crate::id::{Member, NodeId, Token};
 use crate::registry::Key;
 use crate::wire::protocol::HubMessage;
 
 use crate::time::{Time, earlier};
+use deposits::Holders;
 use freshness::FreshnessProof;
 pub(crate) use incoming::Header;
 pub(crate) use incoming::emit_serve;
-pub(crate) use leaving::TakerWait;
+use leaving::Leave;
 use outage::Outage;
-pub(crate) use source::{Sending, Source, Stage};
+pub(crate) use source::{Sending, Source};
 use sources::Sources;
+pub(crate) use stage::Stage;
 pub(crate) use taker::{Beginning, Offer, Taker, Transfer, TransferStage};
 use wait_queue::WaitQueue;
-pub(crate) use waiting::STATE_WAITS;
 pub use waiting::WaitingState;
 
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_secs(1);
@@ -63,7 +66,7 @@ pub(crate) const RECEIVE_WINDOW_BYTES: usize = 1 << 20;
 const MAX_TOTAL_STATE_BYTES: usize = 4 << 20;
 
 /// The memory limit, in bytes, for the states that wait, or that a hub keeps while it has no quorum. Beyond it no further
-/// copy moves, and a lock drops further states.
+/// copy moves, the node takes no deposit, and a lock drops further states.
 const MAX_KEPT_BYTES: usize = 1 << 30;
 
 /// How many snapshots are requested at once while their usual size is unknown.
@@ -135,16 +138,19 @@ pub(crate) enum MoveBudget {
     Start,
     /// Copies that end before their successors start.
     Leave,
+    /// Holders that await the deposits of leaving members.
+    Hold,
 }
 
 impl MoveBudget {
-    pub(crate) const ALL: [MoveBudget; 6] = [
+    pub(crate) const ALL: [MoveBudget; 7] = [
         MoveBudget::Snapshot,
         MoveBudget::Yield,
         MoveBudget::StandBy,
         MoveBudget::Inherit,
         MoveBudget::Start,
         MoveBudget::Leave,
+        MoveBudget::Hold,
     ];
 }
 
@@ -214,7 +220,10 @@ pub(crate) struct Migrations {
     included_states: BTreeMap<u64, Vec<u64>>,
     proof: FreshnessProof,
     outage: Outage,
-    taker_wait: Option<TakerWait>,
+    leave: Option<Leave>,
+    holders: Holders,
+    /// How many of this node's states each member has confirmed as deposits.
+    keepers: BTreeMap<NodeId, u64>,
     lost_states: u64,
 }
 
@@ -241,7 +250,7 @@ impl Migrations {
     pub(crate) fn deadline(&self) -> Option<Time> {
         let mut next = self.takers.values().map(Taker::deadline).fold(self.sources.deadline(), earlier);
         next = earlier(next, earlier(self.proof.deadline(), self.outage.deadline()));
-        next = earlier(next, self.taker_wait.map(TakerWait::until));
+        next = earlier(next, self.leave.as_ref().and_then(Leave::deadline));
 
         // Budget slots need an expiry timer only while a child waits for one.
         if self.has_waiting_for(MoveBudget::Leave) {
@@ -326,6 +335,7 @@ impl Migrations {
             None
         } else {
             self.retrying.remove(&sequence);
+            self.holders.remove(sequence);
             self.takers.remove(&sequence)
         }
     }

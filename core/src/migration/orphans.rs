@@ -67,7 +67,7 @@ impl Migrations {
     }
 
     /// Treats a standby's snapshot like a state that this node has kept, so that the snapshot outlives the standby.
-    fn adopt_snapshot(&mut self, now: Time, sequence: u64) {
+    pub(super) fn adopt_snapshot(&mut self, now: Time, sequence: u64) {
         let attempt = self.next_attempt();
         let Some(taker) = self.taker_mut(sequence) else { return };
         let Some(transfer) = &mut taker.transfer else { return };
@@ -77,6 +77,7 @@ impl Migrations {
         source.stage_deadline = None;
         source.identity = transfer.state.clone();
         source.set_snapshot(snapshot);
+        source.wait_as_deposit();
         taker.inherited_state = Some(source);
 
         // A sender that returns from a lock must not go on with its own copy of this state.

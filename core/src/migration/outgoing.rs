@@ -290,8 +290,7 @@ impl Migrations {
 
         let until = site.move_settings(key).commit_timeout.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
-        source.stage = Stage::Frozen;
-        source.stage_deadline = until;
+        source.enter_frozen(until);
 
         if sabotaged!(site.config(), SnapshotBeforeFreeze) {
             emit_serve(step, &site.registry, key);
@@ -310,6 +309,7 @@ impl Migrations {
         act: Option<Act>,
     ) -> Option<HandoverAction> {
         let is_contested = site.move_settings(key).is_hot && site.serves_elsewhere(key);
+        let is_depositing = self.is_depositing();
         let source = self.source_mut(sequence)?;
         if let Some(sending) = source.sending.clone() {
             // A transfer outlasts its order `act`: the child's home cancels it by ending the receiver.
@@ -325,10 +325,16 @@ impl Migrations {
                 source.grant_view = site.view.serial();
             }
             (Stage::Frozen, Some(Act::Keep { yields })) => {
-                source.stage = Stage::Ending;
-                source.stage_deadline = None;
+                source.enter_ending();
                 source.has_lost_conflict = yields;
                 return Some(HandoverAction::Stop(if yields { StopReason::Superseded } else { StopReason::Moved }));
+            }
+            // The callback may hang, and the snapshot is as good as the copy.
+            (Stage::Resuming, Some(Act::Keep { yields: false } | Act::HandOver(..)))
+                if is_depositing && source.state().is_some() =>
+            {
+                source.enter_ending();
+                return Some(HandoverAction::Stop(StopReason::Moved));
             }
             (stage @ (Stage::Frozen | Stage::Kept), Some(Act::HandOver(node, to))) => {
                 source.has_lost_conflict &= stage == Stage::Kept;
@@ -400,6 +406,9 @@ impl Migrations {
             ReceiverStatus::Replaced | ReceiverStatus::Served if sending.committed => {
                 // A leave's account counts the state as lost without this proof.
                 self.source_mut(sequence)?.sending.as_mut()?.has_receiver_served = Some(true);
+                if sending.is_deposited {
+                    *self.keepers.entry(sending.to.0.node.clone()).or_default() += 1;
+                }
                 step.handed_over.push((sending.to.0.node.clone(), key.id.clone()));
                 return Some(HandoverAction::Stop(StopReason::Moved));
             }
@@ -409,6 +418,12 @@ impl Migrations {
             {
                 self.abort_sending(step, site.config(), sequence);
                 step.queue_reconcile(key);
+            }
+            // To resume would need a callback, which may hang.
+            ReceiverStatus::Gone if frozen && self.is_depositing() && !site.serves_elsewhere(key) => {
+                self.abort_sending(step, site.config(), sequence);
+                self.source_mut(sequence)?.enter_ending();
+                return Some(HandoverAction::Stop(StopReason::Moved));
             }
             ReceiverStatus::Served | ReceiverStatus::Gone if frozen && !sending.committed => {
                 return if backs_off {
@@ -431,8 +446,8 @@ impl Migrations {
         None
     }
 
-    /// Records that the receiver serves, since its registry row may change again before this node next checks the
-    /// child.
+    /// Records that the receiver serves or has left a kept state, since its registry row may change again before this
+    /// node next checks the child.
     pub(crate) fn receiver_serves(&mut self, site: &Site, key: &Key, row: &Row) {
         if self.is_empty() {
             return;
@@ -443,6 +458,7 @@ impl Migrations {
         let sending = mine.and_then(|mine| self.source_mut(mine.sequence)?.sending.as_mut());
         if let Some(sending) = sending.filter(|sending| sending.to == it) {
             sending.has_receiver_served = Some(true);
+            sending.is_deposited |= row.is_deposit;
         }
     }
 
@@ -474,8 +490,7 @@ impl Migrations {
         step.queue_reconcile(key);
 
         if source.stage == Stage::Frozen {
-            source.stage = Stage::Ending;
-            source.stage_deadline = None;
+            source.enter_ending();
             return Some(HandoverAction::Stop(StopReason::Moved));
         }
 
@@ -581,14 +596,9 @@ impl Migrations {
         }
 
         let source = self.source(sequence)?;
-        if let Some(limit) = self.wait_limit(site, key, sequence) {
-            // Look again before the limit, since an operator may accept the loss meanwhile.
-            let review_at = now + site.move_settings(key).state_ttl.max(RETRY_BACKOFF);
-            if source.is_committed() {
-                // The successor has the state, so dropping this copy would not start the child any sooner.
-                return Some(review_at);
-            }
-            return (now < limit).then(|| limit.min(review_at));
+        if self.may_wait(site, key, sequence) {
+            // Look again, since an operator may accept the loss meanwhile.
+            return Some(now + site.move_settings(key).state_ttl.max(RETRY_BACKOFF));
         }
         if source.has_successor_started {
             return None;

@@ -194,6 +194,20 @@ impl Migrations {
         }
     }
 
+    /// Handles `Keeps`: the receiver's node no longer needs this node's copy of the state.
+    pub(super) fn deposit_confirmed(&mut self, step: &mut Step<'_>, header: Header<'_>) {
+        let Some(source) = self.source_mut(header.source).filter(|source| source.attempt == header.attempt) else {
+            return;
+        };
+        let its =
+            |sending: &&mut Sending| (&sending.to.0, sending.to.1) == (header.from, header.to) && sending.committed;
+        let Some(sending) = source.sending.as_mut().filter(its) else { return };
+
+        sending.has_receiver_served = Some(true);
+        sending.is_deposited = true;
+        step.queue_reconcile(&source.key);
+    }
+
     /// Ends the transfer, and sends `Abort` to the receiver unless it was sent `Commit`.
     pub(crate) fn abort_sending(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
         let Some(source) = self.source_mut(sequence) else { return };

@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 
+use super::stage::Stage;
 use super::waiting::Wait;
 use super::{InstanceRef, RESEND_INTERVAL, StateIdentity};
 use crate::config::limits;
@@ -14,26 +15,6 @@ use crate::id::{Member, Token};
 use crate::registry::Key;
 use crate::time::Time;
 use crate::wire::protocol::HandoverStep;
-
-/// How far the sending side of a handover has progressed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Stage {
-    /// The copy was asked for its snapshot.
-    Freezing,
-    /// The snapshot is taken, and the copy handles no messages. It resumes if its successor fails to serve.
-    Frozen,
-    /// The move is aborted, and the copy begins to serve again. The snapshot, if there is one, stays until it has.
-    Resuming,
-    /// The copy has failed both to give a snapshot and to resume. It handles nothing until its next try.
-    Suspended,
-    /// The hub has lost its quorum. The copy was asked for its last snapshot, and will be asked to stop next. Once the
-    /// deadline has passed and `stage_deadline` is `None`, it has been asked to stop.
-    Saving,
-    /// The snapshot is taken, and the copy was asked to stop.
-    Ending,
-    /// The copy has ended, and only its snapshot remains.
-    Kept,
-}
 
 /// The driver's last report on a copy whose snapshot takes a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -48,6 +29,7 @@ pub(super) enum PendingSnapshot {
 pub(crate) struct Source {
     pub(super) key: Key,
     pub(super) attempt: u32,
+    /// Only the methods in [`stage`](super::stage) change it.
     pub(super) stage: Stage,
     pub(super) pending: Option<PendingSnapshot>,
     /// When the copy was asked for its snapshot, or has ceased to be busy.
@@ -57,8 +39,6 @@ pub(crate) struct Source {
     /// Whether the child's next owner has started a copy. Until it has, a kept state's deadline is extended while that
     /// owner is busy with other children.
     pub(super) has_successor_started: bool,
-    /// Since when no copy has the state, or the copy has failed to resume.
-    pub(super) waits_since: Option<Time>,
     /// Set once a callback, or the lack of an owner, holds the state up.
     pub(super) wait: Option<Wait>,
     /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
@@ -78,6 +58,8 @@ pub(crate) struct Source {
     pub(super) belongings: Option<Box<Belongings>>,
     /// Whether the move has stayed undecided for so long that calls no longer wait for it.
     pub(super) is_stuck: bool,
+    /// Whether the state has never served on this node, so that each try is a trial of this node.
+    pub(crate) is_deposit: bool,
 }
 
 impl Source {
@@ -91,7 +73,6 @@ impl Source {
             frozen_since: now,
             stage_deadline: Some(now + limit),
             has_successor_started: false,
-            waits_since: None,
             wait: None,
             has_lost_conflict: false,
             grant_view: 0,
@@ -103,6 +84,7 @@ impl Source {
             checksum: 0,
             belongings: None,
             is_stuck: false,
+            is_deposit: false,
         }
     }
 
@@ -256,8 +238,11 @@ pub(crate) struct Sending {
     pub(super) receiver_token: (u32, u64),
     /// `Commit` was sent.
     pub(super) committed: bool,
-    /// Whether the receiver has served. `None` until the registry shows that it serves or never will.
+    /// Whether the receiver has served, or its node keeps the state. `None` until the receiver's node reports that, or
+    /// the receiver's end.
     pub(super) has_receiver_served: Option<bool>,
+    /// Whether the receiver's node has confirmed the state as a deposit.
+    pub(super) is_deposited: bool,
     pub(super) has_state_id: bool,
     offered: bool,
     acked: usize,
@@ -275,6 +260,7 @@ impl Sending {
             purpose: why,
             committed: false,
             has_receiver_served: None,
+            is_deposited: false,
             has_state_id: false,
             offered: false,
             acked: 0,

@@ -158,6 +158,12 @@ impl Sources {
         self.all.get(self.waiting.first()?)
     }
 
+    /// The sequence numbers of the sources whose states wait.
+    pub(super) fn waiting(&mut self) -> Vec<u64> {
+        self.reindex();
+        self.waiting.iter().copied().collect()
+    }
+
     pub(super) fn waiting_len(&self) -> usize {
         self.waiting.len()
     }

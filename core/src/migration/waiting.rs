@@ -1,6 +1,6 @@
 //! States that wait on this node, because no instance can begin to serve with them.
 //!
-//! A wait ends when an instance serves, the child is stopped, an operator drops the state, or [`MAX_WAIT`] has passed.
+//! A wait ends when an instance serves, the child is stopped, or an operator drops the state.
 //! A waiting state holds no place in the budget of moves, so it delays no other child.
 
 use core::time::Duration;
@@ -11,18 +11,15 @@ use crate::driver::Effect;
 use crate::id::{ChildId, NodeId};
 use crate::migration::send::send_step;
 use crate::migration::trials::{SLOW_CALLBACK, accepts_loss};
-use crate::migration::{HandoverAction, Migrations, Source, Stage};
+use crate::migration::{HandoverAction, Migrations, RETRY_BACKOFF, Source, Stage};
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
 use crate::time::Time;
 use crate::wire::protocol::{HandoverStep, RowState};
 
-/// How long a state waits for an instance, unless `state_ttl` is longer.
-pub(super) const MAX_WAIT: Duration = Duration::from_secs(600);
-
-/// Begins the reason of a failure that a node broadcasts for a waiting state, so that callers' nodes recognise it.
-pub(crate) const STATE_WAITS: &str = "its state waits: ";
+/// Why a deposit waits, until a failure or a refusal gives a better reason.
+const DEPOSITED: &str = "its former node has left, and no instance serves yet";
 
 /// The pause before the next try on this node. It doubles with each failure.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
@@ -49,9 +46,8 @@ pub struct WaitingState<'a> {
 
 impl Site {
     /// The node on which a child's state waits after a failure there, and the error.
-    pub(crate) fn failure_of_waiting_state(&self, key: &Key) -> Option<(&NodeId, &str)> {
-        let (node, reason) = self.supervisor.last_failure(key)?;
-        let reason = reason.strip_prefix(STATE_WAITS)?;
+    pub(crate) fn failure_of_waiting_state(&self, key: &Key) -> Option<(&NodeId, &SmolStr)> {
+        let (node, reason) = self.supervisor.last_failure_with_state(key)?;
 
         // The row shows a kept state only between two tries.
         let mut rows = self.registry.peer_rows(key).chain(self.registry.own_row(key));
@@ -61,6 +57,11 @@ impl Site {
 }
 
 impl Source {
+    pub(super) fn wait_as_deposit(&mut self) {
+        self.is_deposit = true;
+        self.begin_wait(SmolStr::new_static(DEPOSITED));
+    }
+
     fn begin_wait(&mut self, reason: SmolStr) -> &mut Wait {
         let pause = self.wait.as_ref().map_or(MIN_PAUSE, |wait| wait.pause);
         self.wait.insert(Wait { reason, pause })
@@ -93,16 +94,16 @@ impl Migrations {
 
     /// Records that an instance on this node has failed with the state. Returns the time of the next try.
     pub(crate) fn record_failed_try(&mut self, now: Time, sequence: u64, reason: SmolStr) -> Option<Time> {
+        // Only a snapshot can save a suspended copy, so a leaver asks for one every second.
+        let longest = if self.is_leaving() { RETRY_BACKOFF } else { MAX_PAUSE };
         let source = self.held_state_mut(sequence)?;
-        source.waits_since.get_or_insert(now);
         let wait = source.begin_wait(reason);
-        let retry_at = now + wait.pause;
+        let retry_at = now + wait.pause.min(longest);
         wait.pause = (wait.pause * 2).min(MAX_PAUSE);
 
         if source.stage == Stage::Resuming && source.state().is_none() {
             // Only the copy itself has the state, so the copy must not end.
-            source.stage = Stage::Suspended;
-            source.stage_deadline = Some(retry_at);
+            source.enter_suspended(retry_at);
         }
         Some(retry_at)
     }
@@ -113,7 +114,7 @@ impl Migrations {
         let has_no_timeout = source.stage == Stage::Kept || source.is_committed();
 
         if has_no_timeout
-            && source.wait.is_none()
+            && source.wait.as_ref().is_none_or(|wait| wait.reason == DEPOSITED)
             && let Some(reason) = hold_up()
             && let Some(source) = self.source_mut(sequence)
         {
@@ -135,20 +136,16 @@ impl Migrations {
 
     /// Keeps the snapshot of an aborted move while its copy begins to serve again.
     pub(crate) fn begin_resume(&mut self, now: Time, sequence: u64) {
-        let Some(source) = self.source_mut(sequence) else { return };
-        source.stage = Stage::Resuming;
-        source.stage_deadline = Some(now + SLOW_CALLBACK);
-        source.has_lost_conflict = false;
-        // No later change of the row would bring back the calls that this node returned now.
-        source.is_stuck = false;
+        if let Some(source) = self.source_mut(sequence) {
+            source.enter_resuming(now + SLOW_CALLBACK);
+        }
     }
 
     /// Lets the snapshot outlive a copy that has failed to resume. Returns false if there is no such snapshot.
     pub(crate) fn keep_snapshot_of_resume(&mut self, sequence: u64) -> bool {
         let has_snapshot = |source: &&mut Source| source.stage == Stage::Resuming && source.state().is_some();
         let Some(source) = self.source_mut(sequence).filter(has_snapshot) else { return false };
-        source.stage = Stage::Ending;
-        source.stage_deadline = None;
+        source.enter_ending();
         true
     }
 
@@ -165,6 +162,16 @@ impl Migrations {
         }
     }
 
+    /// Lets the pauses of all suspended copies end by `until`.
+    pub(super) fn retry_suspended_by(&mut self, until: Time) {
+        for sequence in self.sources.waiting() {
+            if let Some(source) = self.source_mut(sequence).filter(|source| source.stage == Stage::Suspended) {
+                source.stage_deadline = source.stage_deadline.map(|at| at.min(until));
+            }
+        }
+        self.sources.reindex();
+    }
+
     /// Asks a suspended copy for its snapshot again. The copy then moves or resumes, as after any snapshot.
     pub(super) fn retry_suspended(
         &mut self,
@@ -173,38 +180,27 @@ impl Migrations {
         key: &Key,
         sequence: u64,
     ) -> Option<HandoverAction> {
-        if self.wait_limit(site, key, sequence).is_none_or(|limit| limit <= step.now) {
-            return self.lose_state(step, site, key, sequence, "it could neither give its state nor resume in time");
+        if !self.may_wait(site, key, sequence) {
+            return self.lose_state(step, site, key, sequence, "it could neither give its state nor resume");
         }
 
         let attempt = self.next_attempt();
         let deadline = site.move_settings(key).query_timeout;
-        let source = self.source_mut(sequence)?;
-        source.attempt = attempt;
-        source.pending = None;
-        source.belongings = None;
-        source.stage = Stage::Freezing;
-        source.frozen_since = step.now;
-        source.stage_deadline = Some(step.now + deadline);
+        self.source_mut(sequence)?.enter_freezing(step.now, attempt, deadline);
 
         step.fx
             .push(Effect::TakeState { hub: step.hub.clone(), id: key.id.clone(), sequence, attempt, deadline });
         None
     }
 
-    /// When a state stops waiting for an instance. `None` if only `state_ttl` applies.
-    pub(super) fn wait_limit(&self, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
+    /// Whether a state waits for an instance without a time limit. Otherwise `state_ttl` applies.
+    pub(super) fn may_wait(&self, site: &Site, key: &Key, sequence: u64) -> bool {
         // A state that awaits a merge belongs to a child that serves.
-        let source = self.source(sequence).filter(|source| !source.has_lost_conflict)?;
-        let record = site.registry.record(key)?;
-        let kind = &record.winner()?.spec.kind;
+        let Some(source) = self.source(sequence).filter(|source| !source.has_lost_conflict) else { return false };
+        let subject = site.registry.record(key).and_then(|record| record.placement_subject(key));
+        let Some((spec, subject)) = subject.and_then(|subject| Some((subject.spec?, subject))) else { return false };
 
-        let owner = site.view.owner(&record.placement_subject(key)?);
-        let seat = owner.and_then(|owner| site.view.members().get(owner));
-        if source.stage == Stage::Kept && seat.is_some_and(|seat| accepts_loss(&seat.attributes, kind)) {
-            return None;
-        }
-
-        Some(source.waits_since? + MAX_WAIT.max(site.move_settings(key).state_ttl))
+        let seat = site.view.owner(&subject).and_then(|owner| site.view.members().get(owner));
+        source.stage != Stage::Kept || !seat.is_some_and(|seat| accepts_loss(&seat.attributes, &spec.kind))
     }
 }

@@ -109,18 +109,19 @@ impl Node {
         self.enter_losses();
 
         let Some(HubAccount { ledger, stage }) = self.accounts.get_mut(id) else { return LeaveAccount::default() };
-        let account = ledger.account();
-        if *stage != Stage::Settled {
-            *stage = Stage::Settled;
-            ledger.log(id);
-
-            if let Some(hub) = self.hubs.get(id)
-                && !account.is_empty()
-            {
-                hub.send_account(self.now, account, effects);
-            }
+        if *stage == Stage::Settled {
+            return ledger.account();
         }
 
+        *stage = Stage::Settled;
+        let hub = self.hubs.get(id);
+        ledger.set_keepers(hub.map(|hub| hub.keepers().clone()).unwrap_or_default());
+        ledger.log(id);
+
+        let account = ledger.account();
+        if let Some(hub) = hub.filter(|_| !account.is_empty()) {
+            hub.send_account(self.now, &account, effects);
+        }
         account
     }
 }

@@ -117,6 +117,7 @@ impl Node {
     pub(super) fn company(&self, hub: &HubId) -> Company {
         match self.non_takers_unless_taken(hub) {
             None => Company::Takers,
+            Some(others) if others.is_empty() && self.hub(hub).is_some_and(Hub::has_lost_members) => Company::Lost,
             Some(others) if others.is_empty() => Company::Alone,
             Some(_) => Company::NonTakers,
         }
@@ -124,12 +125,12 @@ impl Node {
 
     /// The children that would be lost if this node left a hub now, although other nodes stay. `None` if another node
     /// would take them, no other node stays, or nothing runs here. Children tied to a node by labels or a mapping count
-    /// only if no other node takes any children, or if all nodes that they may go to refuse them.
+    /// only if no other node takes any children.
     #[must_use]
     pub fn last_copies(&self, hub: &HubId) -> Option<LastCopies> {
         let others = self.non_takers(hub);
         if others.is_empty() {
-            return self.hub(hub)?.refused_last_copies();
+            return None;
         }
 
         let children = self.hub(hub)?.last_copy_count();

@@ -9,8 +9,6 @@ use super::attempts::{self, LeaveAttempt};
 use crate::coordinator::{Hub, HubInput};
 use crate::driver::{DropCause, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::id::{HubId, Member, RequestId};
-use crate::migration::TakerWait;
-use crate::node::leave::time_to_wait;
 use crate::time::Time;
 use crate::wire::protocol::{HubMessage, Message};
 
@@ -23,11 +21,6 @@ pub(super) struct Leaving {
     callers: Vec<RequestId>,
     pub(super) deadline: Time,
     pub(super) is_finished: bool,
-}
-
-/// The copies of a forced leave keep as much time for their ends as those of any other leave.
-fn wait_for_retries(now: Time, deadline: Time) -> TakerWait {
-    TakerWait::ForRetries { until: now + time_to_wait(deadline.since(now)) }
 }
 
 impl Node {
@@ -54,11 +47,9 @@ impl Node {
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
 
-        let wait = wait_for_retries(self.now, leaving.deadline);
         for hub in self.hubs.values_mut() {
             hub.keep_losses();
-            hub.await_successors(wait);
-            hub.limit_move_delay(self.now, deadline);
+            hub.plan_leave(self.now, deadline);
         }
         self.begin_leaves(effects);
     }
@@ -85,8 +76,7 @@ impl Node {
 
         if let Some(hub) = self.hubs.get_mut(&hub) {
             hub.keep_losses();
-            hub.await_successors(wait_for_retries(self.now, closing.deadline));
-            hub.limit_move_delay(self.now, deadline);
+            hub.plan_leave(self.now, deadline);
         }
         self.hub_input(&hub, HubInput::Leave, effects);
     }
@@ -98,8 +88,7 @@ impl Node {
             let mut attempts = self.leave_attempts.iter().enumerate();
             let decided = attempts.find_map(|(at, attempt)| Some((at, attempt.outcome(self, self.now)?)));
             let Some((at, outcome)) = decided else { return };
-            let LeaveAttempt { id, hub, waits_until: until, deadline, guards_last_copies } =
-                self.leave_attempts.remove(at);
+            let LeaveAttempt { id, hub, deadline, guards_last_copies, .. } = self.leave_attempts.remove(at);
 
             // A leave that has begun has its own deadline, or was forced, so it must not wait for takers again.
             let guards = guards_last_copies && outcome.is_ok() && self.leaving.is_none();
@@ -117,7 +106,7 @@ impl Node {
 
             for id in guarded {
                 if let Some(hub) = self.hubs.get_mut(&id) {
-                    hub.await_successors(TakerWait::ForAnyTaker { until });
+                    hub.guard_leave();
                 }
             }
             self.announce_leave_tickets(effects);

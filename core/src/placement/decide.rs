@@ -27,6 +27,8 @@ pub(super) struct Claim<'a> {
     pub(super) token: (u32, u64),
     /// The member's last instance failed, and its restart is waiting for a back-off.
     pub(super) is_backing_off: bool,
+    /// Whether the claim is a deposit or its holder, which gives the member no right to run the child.
+    pub(super) is_deposit: bool,
     /// Whether the instance belongs to a start of the child that was removed or has lost to another start. Its member
     /// ends it without being ordered to; until then it counts as a copy.
     pub(super) outdated: bool,

@@ -80,6 +80,7 @@ impl Site {
             stamp: row.stamp(),
             token: (row.lineage, row.token),
             is_backing_off: row.awaits_restart(),
+            is_deposit: row.is_deposit,
             outdated: Some(row.dot()) != winner,
             started_alone_boot: self.presence().started_alone(
                 self.config(),
@@ -219,9 +220,14 @@ impl Placement {
             }
         }
 
-        let targets = targets(&wanted, &claims);
+        let mut targets = targets(&wanted, &claims);
+        if targets.is_empty() {
+            targets.extend(self.keeper_as_target(site, key, &subject, &claims));
+        }
+
         let policy = site.policy(record);
         let grants = decide_wrongly(site.config(), &claims, &wanted, policy)
+            .or_else(|| self.deposit_grants(site, key, &claims, &wanted, &targets, policy))
             .unwrap_or_else(|| decide(&claims, &targets, policy));
 
         let is_displaced = targets != wanted.owners || !wanted.cordoned.is_empty();

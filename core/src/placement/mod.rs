@@ -6,6 +6,7 @@
 //! | `targets`, `decide` | pure functions: where the copies belong, and which grants bring them there |
 //! | `home` | gathers the claims, sends and withdraws grants |
 //! | `received_grants` | receives grants, and says which one `coordinator/reconcile.rs` carries out |
+//! | `deposits` | finds keepers for the states of a leaving member |
 //! | `defer` | lets a busy instance defer its move |
 //! | `notice` | lets the user's handlers run before a move |
 //! | `grants` | the pending grants of the installed view |
@@ -20,6 +21,7 @@
 mod balance;
 mod decide;
 mod defer;
+mod deposits;
 mod fitness;
 mod grants;
 mod home;
@@ -40,13 +42,14 @@ mod unfit;
 #[cfg(any(test, feature = "buggify"))]
 pub use decide::Grant;
 pub(crate) use home::Decision;
-pub(crate) use prospects::Prospect;
 pub(crate) use sabotage::disobeys;
 pub(crate) use unfit::{Cause, Report};
 
+use alloc::collections::BTreeMap;
+
 use crate::config::{Distribution, HubConfig};
 use crate::hashing::Balancer;
-use crate::id::NodeId;
+use crate::id::{Member, NodeId};
 use crate::time::Time;
 
 /// The placement state that is in neither the view nor the registry.
@@ -56,6 +59,8 @@ pub(crate) struct Placement {
     moves: moves::Moves,
     unfit: unfit::Unfit,
     refusals: refusals::AllRefusals,
+    /// The leaving members that deposit their states.
+    depositors: BTreeMap<NodeId, Member>,
     deferrals: defer::Deferrals,
     notices: notice::MoveNotices,
     balancer: Balancer,

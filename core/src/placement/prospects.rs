@@ -1,6 +1,4 @@
-//! Where a child can go while members refuse it, as a leave and this node's own trials need to know.
-
-use alloc::vec::Vec;
+//! Where a child can go while members refuse it, as this node's own trials and its waiting states need to know.
 
 use smol_str::{SmolStr, format_smolstr};
 
@@ -13,16 +11,6 @@ use crate::registry::{Key, Row};
 use crate::site::Site;
 use crate::wire::protocol::RowState;
 
-/// The reason why a leaving node's child may still get a taker, when its home has found none.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Prospect {
-    /// A member could run the child. Such a member has failed on the kind, and keeps trying.
-    Retries,
-    /// The members that could own the child lack its kind, or cannot read its arguments.
-    OtherRelease,
-    NoOwner,
-}
-
 impl Site {
     /// Whether the child would move to this node, or might as a stand-in, if this node did not refuse it.
     pub(crate) fn may_come_here(&self, key: &Key) -> bool {
@@ -31,7 +19,9 @@ impl Site {
         };
         let may_stay = |row: &Row| {
             let seat = self.view.members().get(self.registry.node_of(row));
-            matches!(row.state, RowState::Running | RowState::Kept) && seat.is_some_and(ViewMember::can_own)
+            matches!(row.state, RowState::Running | RowState::Kept)
+                && !row.is_deposit
+                && seat.is_some_and(ViewMember::can_own)
         };
         let has_place = self.registry.peer_rows(key).any(may_stay);
 
@@ -109,6 +99,18 @@ impl Placement {
         Some(format_smolstr!("node `{node}` does not take the child: {reason}"))
     }
 
+    /// The node on which a child's state waits, and the reason why no instance serves with that state.
+    pub(crate) fn cause_of_wait<'a>(&self, site: &'a Site, key: &Key) -> Option<(&'a NodeId, SmolStr)> {
+        if let Some((node, reason)) = site.failure_of_waiting_state(key) {
+            return Some((node, reason.clone()));
+        }
+
+        let mut rows = site.registry.peer_rows(key).chain(site.registry.own_row(key));
+        let keeper = site.registry.node_of(rows.find(|row| row.state == RowState::Kept)?);
+        let reason = self.hold_up(site, key).or_else(|| self.lasting_refusal(site, keeper, key))?;
+        Some((keeper, reason))
+    }
+
     /// Why `node` refuses the child. A child that tries again counts as refused, since it is likely to fail again.
     pub(super) fn lasting_refusal(&self, site: &Site, node: &NodeId, key: &Key) -> Option<SmolStr> {
         let refusal = self.refusals.of_kind(site, node, &site.registry.winner(key)?.spec.kind);
@@ -116,65 +118,5 @@ impl Placement {
             Some(refusal) => Some(refusal.reason.clone()),
             None => self.fitness(site, node, key).why_refused(),
         }
-    }
-
-    /// Reads only the view and lasting facts, since a refusal may reach the home before it reaches this node.
-    pub(crate) fn prospect(&self, site: &Site, key: &Key) -> Prospect {
-        let Some(subject) = site.registry.record(key).and_then(|record| record.placement_subject(key)) else {
-            return Prospect::NoOwner;
-        };
-
-        let mut takers = site.view.owners(&subject);
-        if takers.is_empty() {
-            return Prospect::NoOwner;
-        }
-
-        takers.retain(|node| !site.view.is_cordoned_for(node, &subject));
-        if site.config().distribution != Distribution::Guided {
-            takers.extend(site.view.eligible_owners(&subject));
-        }
-
-        if takers.is_empty() {
-            Prospect::NoOwner
-        } else if takers.iter().any(|node| self.fitness(site, node, key).reads_spec()) {
-            Prospect::Retries
-        } else {
-            Prospect::OtherRelease
-        }
-    }
-
-    /// The members that could take a child from this node, each with its reason, if they all refuse the child.
-    pub(crate) fn refusing_takers(&self, site: &Site, key: &Key) -> Option<Vec<(NodeId, SmolStr)>> {
-        let subject = site.registry.record(key)?.placement_subject(key)?;
-        let kind = &subject.spec?.kind;
-        if !self.refusals.may_any_peer_refuse(site, kind) && !self.unfit.has_peer_report_of(key) {
-            return None;
-        }
-
-        let with_reason = |node: &NodeId| {
-            let reason = self
-                .lasting_refusal(site, node, key)
-                .or_else(|| self.fitness(site, node, key).why_not_taken())?;
-            Some((node.clone(), reason))
-        };
-
-        let takers = site.view.eligible_owners(&subject).into_iter();
-        let refusing: Option<Vec<_>> = takers.filter(|node| **node != site.me.node).map(with_reason).collect();
-        refusing.filter(|refusing| !refusing.is_empty())
-    }
-
-    /// Whether all takers may refuse some child of this node. If not, a leave need not visit the children.
-    pub(crate) fn may_lack_takers(&self, site: &Site) -> bool {
-        if self.unfit.has_peer_reports() {
-            return true;
-        }
-
-        let refuses = |node: &NodeId| self.refusals.may_refuse_own_children(site, node);
-        let others = || site.view.members().iter().filter(|(node, _)| **node != site.me.node);
-        let is_open = |seat: &ViewMember| seat.has_share() && !seat.attributes.cordoned;
-        let may_go_anywhere =
-            site.config().distribution == Distribution::ConsistentHashing && !site.registry.has_constrained_starts();
-        let has_sure_taker = may_go_anywhere && others().any(|(node, seat)| is_open(seat) && !refuses(node));
-        !has_sure_taker && others().any(|(node, _)| refuses(node))
     }
 }

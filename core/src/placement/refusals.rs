@@ -47,20 +47,6 @@ impl AllRefusals {
             .is_some_and(|refusals| refusals.lacks(kind) || refusals.of_kind(kind).is_some())
     }
 
-    pub(super) fn may_any_peer_refuse(&self, site: &Site, kind: &Kind) -> bool {
-        self.peers.keys().any(|node| self.may_refuse(site, node, kind))
-    }
-
-    /// Whether `node` may refuse a child that this node can run.
-    pub(super) fn may_refuse_own_children(&self, site: &Site, node: &NodeId) -> bool {
-        let Some(refusals) = self.of(site, node) else { return false };
-        let lacks_own_kind = match &self.own_kinds {
-            Some(KnownKinds(kinds)) => kinds.iter().any(|kind| refusals.lacks(kind)),
-            None => refusals.known.is_some(),
-        };
-        lacks_own_kind || !refusals.failed.is_empty()
-    }
-
     /// Whether the trials of any member refuse a child. In a healthy hub none do.
     pub(super) fn has_failures(&self) -> bool {
         !self.own.failed.is_empty() || !self.troubled_peers.is_empty()
@@ -85,8 +71,9 @@ impl AllRefusals {
             return None;
         }
 
-        // A child that the node has already, or restarts, is not moving there.
-        let is_there = |row: &Row| site.registry.is_visible(row.host) && site.registry.node_of(row) == node;
+        // A child that the node has already, or restarts, is not moving there. A deposit has yet to do so.
+        let is_there =
+            |row: &Row| site.registry.is_visible(row.host) && site.registry.node_of(row) == node && !row.is_deposit;
         let refuses_kind = refusal.is_whole && !record.rows().iter().any(is_there);
         (refusal.names(&key.id) || refuses_kind).then_some(&refusal.reason)
     }

@@ -63,6 +63,10 @@ impl Placement {
     /// Whether a member's claim keeps its place although the member is barred. A member on which the child fails must
     /// not hold it with a restart, a start that never ends, or a state that only waits there.
     pub(super) fn keeps_place(&self, site: &Site, subject: &Subject<'_>, claim: &Claim<'_>) -> bool {
+        if claim.is_deposit {
+            return false;
+        }
+
         let is_kept = claim.is_current_in(RowState::Kept);
         let is_idle = is_kept || !self.unfit.is_empty() && claim.is_current_in(RowState::Starting);
         let Some(spec) = subject.spec.filter(|_| is_idle) else { return !claim.outdated };

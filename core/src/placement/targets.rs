@@ -5,6 +5,7 @@
 //! | a cordoned node | only if a pin names the node | stay |
 //! | a node that cannot run the child | only if no other node can have them; see `unfit` | |
 //! | a node that drains or has weight 0 | none | move; they stay while the child has no owner |
+//! | the keeper of a deposit | as on any other node; `deposits` has one exception | |
 //! | a leaving node | none | move or end |
 //! | a paused hub | on the first owners without one, if too few run | stay, except on nodes that drain or leave |
 
@@ -59,10 +60,11 @@ pub(super) fn targets<'a>(wanted: &TargetInputs<'a>, claims: &[Claim<'a>]) -> Ow
     }
     if targets.is_empty() {
         // No target is left, as when the target is lost in the middle of a move. Restart the child on the node that
-        // keeps its state.
+        // keeps its state, unless the child has never run there.
         let kept = claims
             .iter()
-            .filter(|claim| claim.is_current_in(RowState::Kept) && wanted.members.get(claim.node).is_some_and(keeps));
+            .filter(|claim| claim.is_current_in(RowState::Kept) && !claim.is_deposit);
+        let kept = kept.filter(|claim| wanted.members.get(claim.node).is_some_and(keeps));
         targets.extend(kept.max_by_key(|claim| claim.rank()).map(|claim| claim.node));
     }
     if wanted.paused && targets.len() > wanted.copies {

@@ -112,14 +112,6 @@ impl Unfit {
     pub(super) fn is_empty(&self) -> bool {
         self.own_reports.is_empty() && self.peer_reports.is_empty()
     }
-
-    pub(super) fn has_peer_reports(&self) -> bool {
-        !self.peer_reports.is_empty()
-    }
-
-    pub(super) fn has_peer_report_of(&self, key: &Key) -> bool {
-        self.peer_reports.contains_key(key)
-    }
 }
 
 impl Site {

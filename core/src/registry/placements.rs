@@ -48,6 +48,9 @@ pub(crate) struct Row {
     pub(crate) state: RowState,
     /// Whether the row has been broadcast. Used only for this node's rows.
     pub(crate) published: bool,
+    /// For a standby, that it is a holder, which never serves. For a kept state, that it has never served on this
+    /// member, and so gives the member no right to run the child.
+    pub(crate) is_deposit: bool,
 }
 
 impl Row {
@@ -65,6 +68,7 @@ impl Row {
             role: Role::Active,
             state: RowState::Starting,
             published: false,
+            is_deposit: false,
         }
     }
 

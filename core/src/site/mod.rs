@@ -89,8 +89,13 @@ impl Site {
 
     /// Whether this node leaves, and no other node takes children or is about to.
     pub(crate) fn leaves_without_taker(&self) -> bool {
+        self.phase == Phase::Leaving && !self.expects_taker()
+    }
+
+    /// Whether another node takes children, or may be about to.
+    pub(crate) fn expects_taker(&self) -> bool {
         let may_join = |peer: &Peer| matches!(peer.phase(), None | Some(Phase::Joining));
-        self.phase == Phase::Leaving && !self.has_taker() && !self.peers.values().any(may_join)
+        self.has_taker() || self.peers.values().any(may_join)
     }
 
     /// Whether no copy of a child will serve again before this node has left.

@@ -184,6 +184,11 @@ impl Outbox {
             role: row.role,
             state: row.state,
         });
+
+        if row.is_deposit {
+            self.bytes += 9;
+            self.open_batch.deposits.push(row.sequence);
+        }
     }
 
     /// Flags the instance that was just added to the batch as a restart.
@@ -198,9 +203,22 @@ impl Outbox {
     }
 
     pub(crate) fn add_failure(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
-        self.reserve(id.as_str().len() + reason.len() + 24, self.open_batch.failures.len());
-        let dot = self.origin_table.dot(registry, dot);
-        self.open_batch.failures.push(WireFailure { id: id.clone(), dot, reason });
+        let failure = self.reserve_failure(registry, id, dot, reason);
+        self.open_batch.failures.push(failure);
+    }
+
+    pub(crate) fn add_waiting_state(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
+        let failure = self.reserve_failure(registry, id, dot, reason);
+        // The form for an older link is longer.
+        self.bytes += 24;
+        self.open_batch.waiting.push(failure);
+    }
+
+    /// Failures and waiting states share one list on an older link, and so share its limit.
+    fn reserve_failure(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) -> WireFailure {
+        let count = self.open_batch.failures.len() + self.open_batch.waiting.len();
+        self.reserve(id.as_str().len() + reason.len() + 24, count);
+        WireFailure { id: id.clone(), dot: self.origin_table.dot(registry, dot), reason }
     }
 
     /// Adds a start that this node cannot run: it has failed in `round`, or else its spec is unreadable.

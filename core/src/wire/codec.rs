@@ -137,6 +137,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
             return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
         }
         message.restore();
+        message.restore_from(version);
     }
 
     decoded

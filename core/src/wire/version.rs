@@ -8,16 +8,25 @@
 use alloc::borrow::Cow;
 use alloc::format;
 use alloc::string::String;
+use alloc::sync::Arc;
 use core::ops::RangeInclusive;
 
+use smol_str::format_smolstr;
+
 use crate::config::ConfigError;
-use crate::wire::protocol::{HubMessage, Message};
+use crate::wire::protocol::{Act, Batch, HandoverStep, HubMessage, Message, WireFailure};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 10;
 
 /// The oldest protocol version that this build speaks: that of the previous release.
 pub(crate) const OLDEST: u16 = 9;
+
+/// The first version in which a leaving node can deposit its states, and in which a batch has a list of waiting states.
+pub(crate) const DEPOSITS_SINCE: u16 = 10;
+
+/// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
+const STATE_WAITS: &str = "its state waits: ";
 
 /// The protocol versions that this build speaks: its own, and that of the previous release. A link uses the highest
 /// that both ends speak, and the handshake refuses a node that has none of them.
@@ -66,6 +75,7 @@ impl HubMessage {
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
         match self {
+            HubMessage::Depositing | HubMessage::Handover { step: HandoverStep::Keeps, .. } => DEPOSITS_SINCE,
             HubMessage::Hello(_)
             | HubMessage::Batch { .. }
             | HubMessage::BatchAck { .. }
@@ -106,6 +116,54 @@ impl HubMessage {
             | HubMessage::LeaveAccount(_) => OLDEST,
         }
     }
+
+    /// The form of this message in `version`, if that form differs.
+    fn form_in(&self, version: u16) -> Option<Self> {
+        let (Self::Batch { batch, .. } | Self::Rumor { batch, .. }) = self else { return self.start_as_call() };
+        let older = batch.form_in(version)?;
+
+        let mut message = self.clone();
+        if let Self::Batch { batch, .. } | Self::Rumor { batch, .. } = &mut message {
+            *batch = Arc::new(older);
+        }
+        Some(message)
+    }
+}
+
+impl Batch {
+    /// The form of this batch in `version`, if that form differs. An older node takes a holder for a standby, and a
+    /// deposit for any kept state. It is never the receiver of a `Hold`.
+    fn form_in(&self, version: u16) -> Option<Self> {
+        let has_holds = || self.grants.iter().any(|grant| grant.act == Some(Act::Hold));
+        if version >= DEPOSITS_SINCE || !(self.needs_version_10() || has_holds()) {
+            return None;
+        }
+
+        let mut batch = self.clone();
+        batch.deposits.clear();
+        batch.grants.retain(|grant| grant.act != Some(Act::Hold));
+        for WireFailure { id, dot, reason } in core::mem::take(&mut batch.waiting) {
+            batch
+                .failures
+                .push(WireFailure { id, dot, reason: format_smolstr!("{STATE_WAITS}{reason}") });
+        }
+        Some(batch)
+    }
+
+    /// Finds the waiting states among the failures that an older node has sent.
+    fn restore_waiting(batch: &mut Arc<Self>) {
+        if !batch.failures.iter().any(|failure| failure.reason.starts_with(STATE_WAITS)) {
+            return;
+        }
+
+        let batch = Arc::make_mut(batch);
+        for failure in core::mem::take(&mut batch.failures) {
+            match failure.reason.strip_prefix(STATE_WAITS) {
+                Some(reason) => batch.waiting.push(WireFailure { reason: reason.into(), ..failure }),
+                None => batch.failures.push(failure),
+            }
+        }
+    }
 }
 
 impl Message {
@@ -133,14 +191,24 @@ impl Message {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
-        let Some(call) = body.start_as_call() else { return Some(Cow::Borrowed(self)) };
+        let Some(form) = body.form_in(version) else { return Some(Cow::Borrowed(self)) };
 
         let mut message = self.clone();
         if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = &mut message {
-            *body = call;
+            *body = form;
         }
 
         Some(Cow::Owned(message))
+    }
+
+    /// Converts a message that was decoded in an older `version` to the newest types.
+    pub(super) fn restore_from(&mut self, version: u16) {
+        if version < DEPOSITS_SINCE
+            && let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = self
+            && let HubMessage::Batch { batch, .. } | HubMessage::Rumor { batch, .. } = body
+        {
+            Batch::restore_waiting(batch);
+        }
     }
 
     /// Converts a decoded message from its wire form back to the newest types: a `Call` that encodes a `StartOnce`

@@ -81,6 +81,8 @@ fn batch() -> Batch {
         log: 300,
         token: 300,
         restarted: vec![5],
+        deposits: Vec::new(),
+        waiting: Vec::new(),
         grants: Vec::new(),
         unreadable: Vec::new(),
         prompt: Prompt::All,
@@ -92,6 +94,15 @@ fn batch() -> Batch {
 }
 
 /// A batch with one grant of each kind.
+pub(crate) fn deposits() -> Batch {
+    let mut batch = grants(Vec::new());
+    batch.grants.truncate(2);
+    batch.grants[1].act = Some(Act::Hold);
+    batch.deposits = vec![5];
+    batch.waiting = vec![WireFailure { id: child("c4"), dot: dot(4), reason: "connection refused".into() }];
+    batch
+}
+
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
 
@@ -354,6 +365,9 @@ fn bodies() -> Vec<HubMessage> {
             sent_at: process_hub_core::Time(1 << 40),
         }),
         HubMessage::LeaveAccount(process_hub_core::status::LeaveAccount::default()),
+        HubMessage::Depositing,
+        handover(HandoverStep::Keeps),
+        HubMessage::Batch { epoch: 1, number: 2, batch: std::sync::Arc::new(deposits()) },
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
         HubMessage::Watch { boot: Boot(3), sequences: vec![5, 6] },
@@ -408,6 +422,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
         HandoverStep::Taken(Err(_)) => "refused",
         HandoverStep::Commit => "commit",
         HandoverStep::Abort => "abort",
+        HandoverStep::Keeps => "keeps",
         HandoverStep::OfferWithId { .. } => "offer_with_id",
         HandoverStep::OfferWhole { .. } => "offer_whole",
     }
@@ -416,6 +431,8 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Depositing => "depositing".into(),
+        HubMessage::Batch { batch, .. } if !batch.deposits.is_empty() => "batch.deposits".into(),
         HubMessage::Batch { batch, .. } if batch.refusals.is_some() => "batch.refusals".into(),
         HubMessage::Batch { batch, .. } if !batch.metadata.is_empty() => "batch.metadata".into(),
         HubMessage::Listing { assigns, .. } if !assigns.metadata.is_empty() => "listing.metadata".into(),

@@ -374,9 +374,8 @@ fn copy_and_kept_state_never_both_yield() {
     }
 }
 
-/// A kept state that every new copy rejects is dropped when its TTL expires. Retries do not extend the TTL.
 #[test]
-fn kept_state_expires_despite_retries() {
+fn kept_state_waits_although_every_copy_rejects_it() {
     let mut moving = Moving::new(cold());
     moving.state(1, b"state", Vec::new());
     moving.old(ChildEvent::Exited { reason: ExitReason::Shutdown });
@@ -387,25 +386,27 @@ fn kept_state_expires_despite_retries() {
     moving.input(&from, HubInput::MemberDown(gone));
     moving.run();
 
-    let limit = moving.world.now + Duration::from_secs(600);
-    while moving.world.now < limit + Duration::from_secs(40) {
+    let mut last_try = moving.world.now;
+    let limit = moving.world.now + Duration::from_secs(700);
+    while moving.world.now < limit {
         moving.wait(100);
         let Some((_, sequence)) = moving.world.hubs[&node(&from)].local().next() else { continue };
         for word in moving.take_effects() {
             match word.as_str() {
                 "old: start standby" => moving.child(&from, sequence, ChildEvent::Started),
-                "old: start" => return assert!(moving.world.now >= limit, "the state waits for ten minutes"),
+                "old: start" => panic!("a copy begins without the state"),
                 "old: stop NotNeeded" => {
                     moving.child(&from, sequence, ChildEvent::Exited { reason: ExitReason::Shutdown });
                 }
                 word if word.starts_with("old: give") => {
+                    last_try = moving.world.now;
                     moving.child(&from, sequence, ChildEvent::StateTaken { result: Err("never".into()) });
                 }
                 _ => {}
             }
         }
     }
-    panic!("no copy begins without the state");
+    assert!(limit.since(last_try) < Duration::from_secs(10));
 }
 
 /// A copy is frozen (handles no messages) during its handover. A call that waits too long for it is returned to the

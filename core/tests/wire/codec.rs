@@ -55,6 +55,22 @@ fn previous_version_keeps_its_bytes() {
     }
 }
 
+#[test]
+fn previous_version_gets_waiting_states_but_no_deposits() {
+    let message = |batch: Batch| Message::Hub {
+        hub: hub(),
+        body: HubMessage::Batch { epoch: 1, number: 2, batch: batch.into() },
+    };
+    let mut bytes = Vec::new();
+    encode_in(*VERSIONS.start(), &message(messages::deposits()), &mut bytes).unwrap();
+    assert!(String::from_utf8_lossy(&bytes).contains("its state waits: connection refused"));
+
+    let mut expected = messages::deposits();
+    expected.deposits.clear();
+    expected.grants.truncate(1);
+    assert_eq!(decode(&bytes), Ok(message(expected)));
+}
+
 /// Regenerates the golden file. Do this only for a deliberate change of protocol.
 #[test]
 fn golden_file_is_written_on_request() {

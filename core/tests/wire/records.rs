@@ -30,8 +30,8 @@ fn recorded_inputs() -> Vec<Input> {
     let id = RequestId(4);
     let second = Duration::from_secs(1);
     // The file limits these two hubs to the protocol versions 2 and 5, with which they would not open.
-    let options = HubOptions::default();
-    let mut moving = HubOptions::default();
+    let options = recorded_options();
+    let mut moving = recorded_options();
     moving.move_after_failures.insert(spec("c").kind, 3);
     let child = |event| Input::Child { hub: hub(), sequence: 3, event };
     let steer = |act| Input::Request { id, request: Request::Steer { hub: hub(), act } };
@@ -49,8 +49,7 @@ fn recorded_inputs() -> Vec<Input> {
     belongings.watches = "w".into();
     belongings.events = "e".into();
 
-    let mut accounting = HubOptions::default();
-    accounting.max_protocol = 9;
+    let mut accounting = recorded_options();
     accounting.accounting.stored_kinds.insert(spec("c").kind);
     accounting.accounting.kinds_without_handover.insert(spec("c").kind);
     accounting.accounting.saves_children = true;
@@ -59,7 +58,7 @@ fn recorded_inputs() -> Vec<Input> {
     let mut from_callback = SendOptions::cast_or_drop();
     from_callback.mark_from_callback();
 
-    let mut with_kinds = HubOptions::default();
+    let mut with_kinds = recorded_options();
     with_kinds.kinds = Some([spec("c").kind].into());
     let begun = |result| child(ChildEvent::ServingBegun { result });
     let taken = |result| child(ChildEvent::StateTaken { result });
@@ -225,4 +224,11 @@ fn an_oversized_input_does_not_read_back() {
     let mut bytes = Vec::new();
     RecordedStep::open(Time::ZERO, &Input::Request { id: RequestId(1), request }, &mut bytes).unwrap();
     assert!(!RecordedStep::reads_back(&bytes));
+}
+
+/// The default options of the release that has written the files.
+fn recorded_options() -> HubOptions {
+    let mut options = HubOptions::default();
+    options.max_protocol = 9;
+    options
 }

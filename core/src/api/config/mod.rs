@@ -73,7 +73,7 @@ pub mod limits {
     /// The most bytes of messages that a hub keeps for its children on one node, outside their mailboxes. New messages
     /// have a limit of their own: a quarter of that, and a sixteenth for one child.
     pub const BACKLOG_BYTES: usize = 1 << 30;
-    /// How long a node keeps the casts of a child that does not serve.
+    /// How long a node keeps the casts of a child that does not serve. Casts whose child's state waits have no limit.
     pub const BACKLOG_TIME: core::time::Duration = core::time::Duration::from_secs(300);
     /// The budget for unacknowledged bytes sent to one member, per hub. New work waits once half of it is used. At
     /// twice the budget, the node stops queuing changes for that member, and later sends it the full list of this

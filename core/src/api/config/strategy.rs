@@ -219,7 +219,7 @@ pub enum Migration {
         /// Whether the old copy's state goes to the new one. Default true.
         handover: bool,
         /// How long the state of an ended copy is kept for a new owner to take it. Default 30 s. The node keeps the
-        /// state for at least ten minutes, unless an operator has accepted its loss.
+        /// state without a time limit, unless an operator has accepted its loss.
         state_ttl: Duration,
         /// How long a copy may take to provide its state. After that the copy stays on its node, and the move is
         /// retried. Default 5 s.

@@ -1,18 +1,22 @@
 //! The account of a leave, and the driver's share in it.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{ChildId, Kind};
+use crate::id::{ChildId, Kind, NodeId};
 
-/// The losses of a node's leave.
+/// The losses of a node's leave, and the nodes that keep its states.
 ///
-/// Some losses are expected, and only cause a warning: all losses of a hub's last node, those of children that no node
-/// takes but that return from a data directory, and cancelled tasks. They count in the totals, but neither in
-/// [`children`](Self::children) nor for [`is_failure`](Self::is_failure).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+/// Some losses are expected, and only cause a warning: all losses of a hub's last node, the casts and callbacks of
+/// children that no node takes but that return from a data directory, and cancelled tasks. They count in the totals, but
+/// neither in [`children`](Self::children) nor for [`is_failure`](Self::is_failure). A node that has lost members cannot
+/// know that it is the last, so its lost states are not expected.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct LeaveAccount {
     pub(crate) children: u64,
     pub(crate) states: u64,
@@ -20,6 +24,8 @@ pub struct LeaveAccount {
     pub(crate) callbacks: u64,
     pub(crate) tasks: u64,
     pub(crate) is_failure: bool,
+    #[serde(skip)]
+    pub(crate) keepers: BTreeMap<NodeId, u64>,
 }
 
 impl LeaveAccount {
@@ -55,10 +61,27 @@ impl LeaveAccount {
         self.tasks
     }
 
+    /// How many states each node has taken as deposits, because no successor served in time. These states are not
+    /// lost: their children go on from them as soon as an instance can serve.
+    #[must_use]
+    pub fn keepers(&self) -> &BTreeMap<NodeId, u64> {
+        &self.keepers
+    }
+
     /// Whether the leave has lost nothing at all.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        *self == Self::default()
+        self.losses() == Self::default()
+    }
+
+    pub(crate) fn losses(&self) -> Self {
+        Self { keepers: BTreeMap::new(), ..*self }
+    }
+
+    /// The keepers as text, such as `n2:120,n3:97`.
+    pub(crate) fn describe_keepers(&self) -> String {
+        let counts: Vec<String> = self.keepers.iter().map(|(node, count)| format!("{node}:{count}")).collect();
+        counts.join(",")
     }
 
     /// Whether a deployment should halt: a child has not moved whole, or a callback was killed while other nodes stay.
@@ -68,7 +91,13 @@ impl LeaveAccount {
     }
 
     pub(crate) fn plus(self, other: Self) -> Self {
+        let mut keepers = self.keepers;
+        for (node, count) in other.keepers {
+            *keepers.entry(node).or_default() += count;
+        }
+
         Self {
+            keepers,
             children: self.children.saturating_add(other.children),
             states: self.states.saturating_add(other.states),
             casts: self.casts.saturating_add(other.casts),
@@ -82,7 +111,11 @@ impl LeaveAccount {
 impl fmt::Display for LeaveAccount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { children, states, casts, callbacks, tasks, .. } = self;
-        write!(f, "children={children} states={states} casts={casts} callbacks={callbacks} tasks={tasks}")
+        write!(f, "children={children} states={states} casts={casts} callbacks={callbacks} tasks={tasks}")?;
+        if !self.keepers.is_empty() {
+            write!(f, " keepers={}", self.describe_keepers())?;
+        }
+        Ok(())
     }
 }
 

@@ -13,7 +13,6 @@ use crate::request::CallError;
 use crate::step::Step;
 use crate::time::Time;
 use crate::wire::protocol::HubMessage;
-use crate::wire::protocol::RowState;
 
 impl Calls {
     /// Sends a reply to the node that the call came from, which may be this one.
@@ -104,11 +103,6 @@ impl Calls {
 
 /// Why no instance takes the child's messages, if its state waits for one.
 fn error_of_wait(&Routes { site, placement, .. }: &Routes<'_>, key: &Key) -> Option<CallError> {
-    if let Some((node, reason)) = site.failure_of_waiting_state(key) {
-        return Some(CallError::not_serving(&key.id, node, reason));
-    }
-
-    let mut rows = site.registry.peer_rows(key).chain(site.registry.own_row(key));
-    let kept = rows.find(|row| row.state == RowState::Kept)?;
-    Some(CallError::not_serving(&key.id, site.registry.node_of(kept), &placement.hold_up(site, key)?))
+    let (node, reason) = placement.cause_of_wait(site, key)?;
+    Some(CallError::not_serving(&key.id, node, &reason))
 }

@@ -363,6 +363,11 @@ impl Backlog {
         self.drop_casts()
     }
 
+    /// The child's state waits without a time limit, and so do its casts.
+    pub(super) fn casts_await_state(&mut self) {
+        self.expires_at = None;
+    }
+
     /// Drops the casts if they have been stranded for too long, and returns their number.
     pub(super) fn drop_expired_casts(&mut self, now: Time) -> usize {
         if self.expires_at.is_some_and(|at| at <= now) {

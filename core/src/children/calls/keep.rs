@@ -19,6 +19,7 @@ use crate::driver::{CallKey, DropCause, Effect, Queued};
 use crate::id::Kind;
 use crate::registry::Key;
 use crate::request::CallError;
+use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 use crate::wire::protocol::{Form, MailRequest, RowState};
@@ -65,6 +66,12 @@ impl Receiver {
             None => Self::Passive(row.sequence),
         }
     }
+}
+
+/// Whether some node has the child's state, or may have it in an instance that does not serve yet.
+fn has_state(site: &Site, key: &Key) -> bool {
+    let mut rows = site.registry.peer_rows(key).chain(site.registry.own_row(key));
+    rows.any(|row| !row.awaits_restart()) && site.move_settings(key).hands_over
 }
 
 /// The number of messages that a mailbox can take.
@@ -218,7 +225,9 @@ impl Calls {
         let free = if self.reports_room { 0 } else { usize::MAX };
         self.fill_mailbox(step, routes, key, backlog, Room { free, is_within_half: true });
 
-        if !is_active {
+        if !is_active && has_state(site, key) {
+            backlog.casts_await_state();
+        } else if !is_active {
             let expired = backlog.drop_expired_casts(step.now);
             self.count_dropped(step, &key.id, DropCause::Expired, expired as u64);
         }

@@ -178,8 +178,9 @@ fn next_keeper<'a>(site: &'a Site, key: &Key) -> Option<&'a Member> {
         return None;
     }
 
-    // The child's successor is preferred, since the casts then need no further parcel.
-    let successor = site.successor(key);
+    // The casts belong with the state. Without one, the child's successor saves them a further parcel.
+    let holder = site.registry.peer_rows(key).map(|row| site.registry.node_of(row)).next();
+    let successor = holder.cloned().or_else(|| site.successor(key));
     let staying = site
         .view_peers()
         .filter(|peer| peer.phase() == Some(Phase::Ready))

@@ -16,6 +16,7 @@ use smol_str::format_smolstr;
 use crate::config::limits;
 use crate::driver::{CallKey, Effect, Reply};
 use crate::id::{ChildId, Kind, RequestId};
+use crate::placement::Placement;
 use crate::registry::{Key, Record};
 use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartError, StartOutcome};
 use crate::site::Site;
@@ -232,10 +233,22 @@ impl GetOrStarts {
         self.answer_or_back_off(step, site, number);
     }
 
-    /// Answers a get-or-start if it has an outcome, and returns whether it had. At its deadline it always has one.
-    pub(crate) fn try_answer(&mut self, step: &mut Step<'_>, site: &Site, number: u64) -> bool {
+    /// Answers a get-or-start if it has an outcome, and returns whether it had.
+    fn try_answer(&mut self, step: &mut Step<'_>, site: &Site, number: u64) -> bool {
         let Some(outcome) = self.outcome(step.now, site, number) else { return false };
         self.answer(step, number, outcome);
+        true
+    }
+
+    /// Like [`Self::try_answer`], for a get-or-start whose back-off has ended. At its deadline it always gets an answer.
+    pub(crate) fn answer_due(&mut self, step: &mut Step<'_>, site: &Site, placement: &Placement, number: u64) -> bool {
+        if self.try_answer(step, site, number) {
+            return true;
+        }
+
+        let Some(getter) = self.open.get(&number).filter(|getter| getter.deadline <= step.now) else { return false };
+        let error = error_at_deadline(site, placement, &Key::new(&getter.spec.id));
+        self.answer(step, number, Err(error));
         true
     }
 
@@ -303,7 +316,7 @@ impl GetOrStarts {
             (false, false) if site.has_ended_for_good(&key) => {
                 Some(Err(GetOrStartError::Failed(id.clone(), NO_TAKER.into())))
             }
-            _ => is_over.then(|| Err(error_at_deadline(site, &key))),
+            _ => None,
         }
     }
 
@@ -366,8 +379,8 @@ impl From<Reply> for Decision {
     }
 }
 
-fn error_at_deadline(site: &Site, key: &Key) -> GetOrStartError {
-    match site.failure_of_waiting_state(key) {
+fn error_at_deadline(site: &Site, placement: &Placement, key: &Key) -> GetOrStartError {
+    match placement.cause_of_wait(site, key) {
         Some((node, reason)) => {
             GetOrStartError::Failed(key.id.clone(), format_smolstr!("its state waits on node `{node}`: {reason}"))
         }

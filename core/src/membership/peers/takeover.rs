@@ -5,8 +5,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use smol_str::SmolStr;
-
 use crate::api::status::Difference;
 use crate::config::{Distribution, HubConfig};
 use crate::id::{HubId, Member, NodeId};
@@ -62,8 +60,6 @@ pub enum NotTaking {
     Draining,
     /// The node's weight is 0.
     NoShare,
-    /// The node lacks the children's kind, or has failed on their states, for this reason.
-    Refuses(SmolStr),
 }
 
 /// Whether a member would take over the children of a leaving node.
@@ -101,7 +97,6 @@ impl fmt::Display for NotTaking {
             NotTaking::Cordoned => f.write_str("is cordoned"),
             NotTaking::Draining => f.write_str("drains"),
             NotTaking::NoShare => f.write_str("has weight 0"),
-            NotTaking::Refuses(reason) => write!(f, "refuses them ({reason})"),
         }
     }
 }

@@ -66,7 +66,6 @@ impl Topology {
 
     /// The highest protocol version whose messages reach `node`. Without a link, the relays may limit it. Use it to
     /// choose a message whose sender waits for the answer.
-    #[expect(dead_code, reason = "only a build with two protocol versions has gates to compare this with")]
     pub(crate) fn protocol_to(&self, node: &NodeId) -> u16 {
         let relayed = self.peers.get(node).and_then(|peer| peer.channel.relay_protocol());
         self.protocol_with(node).min(relayed.unwrap_or(u16::MAX))

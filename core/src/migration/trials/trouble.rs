@@ -24,13 +24,11 @@ use crate::membership::peers::readiness::NotReady;
 use crate::registry::{Dot, Key, RangeStart, Record, Row};
 use crate::site::Site;
 use crate::time::Time;
-use crate::wire::protocol::{Phase, Refusal, RowState};
+use crate::wire::protocol::{Refusal, RowState};
 
 /// The pause before the next try. It doubles with each failed try.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// The longest pause while a member leaves, whose children have no other time.
-const MAX_PAUSE_IN_A_LEAVE: Duration = Duration::from_secs(1);
 /// How long a try waits for its child to begin moving. The child may defer its move.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -279,11 +277,6 @@ impl Trouble {
 
         self.forget_failures(facts);
         self.advance_retry(facts, successors, kind);
-        if is_any_member_leaving(facts.site)
-            && let Retry::Paused { until } = &mut self.retry
-        {
-            *until = (facts.now + MAX_PAUSE_IN_A_LEAVE).min(*until);
-        }
     }
 
     /// Reviews a slice of the changed failures, and forgets those whose children will not come here anyway.
@@ -319,8 +312,8 @@ impl Trouble {
     }
 
     fn begin_try(&mut self, facts: Facts<'_>, kind: &Kind) {
-        let Facts { now, site, .. } = facts;
-        let search = if self.wants_untried_child(site) {
+        let now = facts.now;
+        let search = if self.wants_untried_child() {
             self.search(facts, kind)
         } else {
             Search::Exhausted
@@ -344,12 +337,11 @@ impl Trouble {
         self.retry = Retry::Paused { until: now + self.pause };
     }
 
-    fn wants_untried_child(&self, site: &Site) -> bool {
+    fn wants_untried_child(&self) -> bool {
         match self.gate {
             Gate::Open => false,
             Gate::NewlyClosed => true,
-            // A leaver's children must move in any case, and bad states must not cost the good ones.
-            Gate::Closed | Gate::Overflowed => self.failures.is_empty() || is_any_member_leaving(site),
+            Gate::Closed | Gate::Overflowed => self.failures.is_empty(),
         }
     }
 
@@ -357,14 +349,12 @@ impl Trouble {
     fn search(&mut self, Facts { site, placement, .. }: Facts<'_>, kind: &Kind) -> Search {
         let most = site.config().rechecks_per_step();
         let from = core::mem::replace(&mut self.search_from, RangeStart::Hash(0));
-        let only_leavers = self.gate != Gate::NewlyClosed && !self.failures.is_empty();
-        let is_holder = |row: &Row| !only_leavers || site.view.is_leaving(site.registry.node_of(row));
 
         let may_try = |key: &Key, record: &Record| {
             let is_untried = record.winner().is_some_and(|start| start.spec.kind == *kind)
                 && record.own_row().is_none()
                 && !self.has_failed(key);
-            is_untried && record.peer_rows(&site.registry).any(is_holder) && placement.would_come_here(site, key)
+            is_untried && record.peer_rows(&site.registry).next().is_some() && placement.would_come_here(site, key)
         };
 
         // A child that has stopped already can come at once, while one that serves may be busy for the whole try.
@@ -402,7 +392,7 @@ impl Trouble {
         let children = later.chain(&self.failures).map(|(key, _)| key);
 
         // A start that hangs on the stand-in must give way in the end.
-        let has_waited = self.pause == MAX_PAUSE && !is_any_member_leaving(site);
+        let has_waited = self.pause == MAX_PAUSE;
         children
             .filter(|key| site.may_come_here(key))
             .find(|key| has_waited || !placement.moves_to_stand_in(site, key))
@@ -429,18 +419,11 @@ fn serves_without_trial(site: &Site, successors: &Successors, key: &Key) -> bool
     row.is_some_and(|row| row.state == RowState::Running && !successors.contains(row.sequence))
 }
 
-fn is_any_member_leaving(site: &Site) -> bool {
-    site.view.members().values().any(|seat| seat.phase == Phase::Leaving)
-}
-
 /// Whether a try that has had its time must stay open.
 fn holds_try(Facts { site, migrations, .. }: Facts<'_>, successors: &Successors, key: &Key) -> bool {
     match site.registry.own_row(key) {
-        // A second try would probably hang too. But a leaver's children have no other chance.
-        Some(row) => {
-            let is_at_work = successors.runs_callback(row.sequence) || migrations.has_transfer(row.sequence);
-            is_at_work && !is_any_member_leaving(site)
-        }
+        // A second try would probably hang too.
+        Some(row) => successors.runs_callback(row.sequence) || migrations.has_transfer(row.sequence),
         // The child would go back without its try.
         None => has_ceased_to_serve(site, key),
     }

@@ -3,13 +3,15 @@
 use alloc::collections::BTreeMap;
 
 use crate::api::status::account::{Accounting, LeaveAccount, Loss, Lost};
-use crate::id::{ChildId, HubId, Kind};
+use crate::id::{ChildId, HubId, Kind, NodeId};
 
 /// The other nodes, at the time of a loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Company {
     /// No other node stays.
     Alone,
+    /// No other node is known to stay, but this node has lost members, which may be serving behind a cut.
+    Lost,
     /// Other nodes stay, but none takes children.
     NonTakers,
     /// Another node takes children.
@@ -32,8 +34,10 @@ pub(crate) struct Ledger {
 #[derive(Debug, Default)]
 struct Entry {
     is_unplaced: bool,
-    /// The child ends with the node as expected, so its further losses only warn.
+    /// The child ends with the node as expected, so its lost casts and callbacks only warn.
     is_excused: bool,
+    /// The child ends with the hub's last node, so its lost state only warns too.
+    is_last: bool,
     is_counted: bool,
     has_lost_state: bool,
 }
@@ -48,7 +52,11 @@ impl Ledger {
     }
 
     pub(crate) fn account(&self) -> LeaveAccount {
-        self.account
+        self.account.clone()
+    }
+
+    pub(crate) fn set_keepers(&mut self, keepers: BTreeMap<NodeId, u64>) {
+        self.account.keepers = keepers;
     }
 
     pub(crate) fn answers_abandon(&self) -> bool {
@@ -62,8 +70,9 @@ impl Ledger {
         }
 
         let entry = self.children.entry(id).or_default();
-        let is_alone = company == Company::Alone;
+        let is_alone = matches!(company, Company::Alone | Company::Lost);
         if loss == Loss::Unplaced {
+            entry.is_last = company == Company::Alone;
             entry.is_excused = is_alone || self.terms.saves_children;
         }
         let is_expected = is_alone || entry.is_excused;
@@ -84,7 +93,8 @@ impl Ledger {
             Loss::State => {
                 account.states += u64::from(!entry.has_lost_state);
                 entry.has_lost_state = true;
-                !is_expected
+                // A data directory brings the child back, but not its state.
+                company != Company::Alone && !entry.is_last
             }
             Loss::Casts(count) => {
                 account.casts = account.casts.saturating_add(count);
@@ -118,15 +128,20 @@ impl Ledger {
         }
     }
 
-    /// Logs the account in one line, unless nothing has ended with the node.
+    /// Logs the keepers and the losses, in one line each, if there are any.
     pub(crate) fn log(&self, hub: &HubId) {
-        let LeaveAccount { children, states, casts, callbacks, tasks, is_failure } = self.account;
+        if !self.account.keepers.is_empty() {
+            let keepers = self.account.describe_keepers();
+            crate::util::log::info!(%hub, %keepers, "other nodes keep states of this node until their children serve");
+        }
+
+        let LeaveAccount { children, states, casts, callbacks, tasks, is_failure, .. } = self.account;
         if is_failure {
             let text = if self.unplaced_for_good > 0 {
                 "children have ended with this node for good: other nodes are up, and none took them"
             } else {
-                "the leave has lost work: keep a node up that takes its children, and give the leave more time than \
-                 the longest callback, start and transfer need"
+                "the leave has lost work: keep another node up and in reach, and give the leave more time than the \
+                 longest callback and the transfers need"
             };
             crate::util::log::error!(%hub, children, states, casts, callbacks, tasks, "{text}");
         } else if self.unplaced > 0 {
@@ -169,7 +184,7 @@ mod tests {
     fn only_unexpected_losses_count() {
         let plain = Accounting::default();
         let saved = Accounting { saves_children: true, ..Accounting::default() };
-        let cases: [(&Accounting, Company, &[Loss], u64, bool); 12] = [
+        let cases: [(&Accounting, Company, &[Loss], u64, bool); 15] = [
             (&plain, Takers, &[State], 1, true),
             (&plain, Takers, &[Casts(3)], 1, true),
             (&plain, Takers, &[Running, State, Casts(3), Callbacks(1)], 1, true),
@@ -180,7 +195,10 @@ mod tests {
             (&plain, NonTakers, &[Unplaced], 1, true),
             (&plain, Alone, &[Unplaced, State, Casts(3), Callbacks(1)], 0, false),
             (&plain, Alone, &[Unplaced, Running], 1, true),
-            (&saved, NonTakers, &[Unplaced, State, Casts(3)], 0, false),
+            (&plain, Company::Lost, &[Unplaced, State], 1, true),
+            (&plain, Company::Lost, &[Unplaced, Casts(3)], 0, false),
+            (&saved, NonTakers, &[Unplaced, Casts(3)], 0, false),
+            (&saved, NonTakers, &[Unplaced, State], 1, true),
             (&saved, Takers, &[State], 1, true),
         ];
 

@@ -10,7 +10,8 @@
 //! | | `membership/peers/departure.rs` | whether one hub's quorum needs the node, and the order of nodes that leave together |
 //! | move | `node/leaving.rs` | when a hub has left, and what happens at the deadline |
 //! | | `membership/peers/leave.rs` | whether a joining node needs the registry from this node first |
-//! | | `migration/leaving.rs` | whether a child serves on, because no member can take its state yet |
+//! | | `migration/leaving.rs` | when the children stop waiting for successors, and their states are deposited |
+//! | | `placement/deposits.rs` | which member keeps a state |
 //! | account | `ledger` | which losses count, and which only warn |
 //! | | `node/accounts.rs` | when an account opens, and when it is settled |
 //! | afterwards | `quorum/leavers.rs` | which names of former members a majority may drop |

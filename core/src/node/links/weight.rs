@@ -75,6 +75,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         | HubMessage::Load(_)
         | HubMessage::Bye
         | HubMessage::LeaveAccount(_)
+        | HubMessage::Depositing
         | HubMessage::MailKept { .. }
         | HubMessage::Mail { .. }
         | HubMessage::Departure { .. }
@@ -118,6 +119,7 @@ fn batch_weight(batch: &Batch) -> usize {
     let failures = batch
         .failures
         .iter()
+        .chain(&batch.waiting)
         .chain(&batch.unreadable)
         .chain(batch.failing.iter().map(|(failure, _)| failure));
     let failures: usize = failures.map(|failure| ENTRY_OVERHEAD + failure.reason.len()).sum();

@@ -60,6 +60,7 @@ impl Nodes {
                 stamp,
                 token: (0, token),
                 is_backing_off: does == "fails",
+                is_deposit: false,
                 outdated: does == "outdated",
                 started_alone_boot: None,
             }

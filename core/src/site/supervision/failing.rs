@@ -55,7 +55,18 @@ impl Supervisor {
         self.last_failures.note(key, node, reason);
     }
 
+    /// Notes a failure after which the child's state waits on `node`.
+    pub(crate) fn note_waiting_state(&mut self, key: &Key, node: &NodeId, reason: SmolStr) {
+        self.waiting_states.note(key, node, reason.clone());
+        self.last_failures.note(key, node, reason);
+    }
+
+    pub(crate) fn last_failure_with_state(&self, key: &Key) -> Option<&(NodeId, SmolStr)> {
+        self.waiting_states.of(key)
+    }
+
     pub(crate) fn clear_failure(&mut self, key: &Key, node: &NodeId) {
+        self.waiting_states.clear_on(key, node);
         self.last_failures.clear_on(key, node);
         self.failed_handovers.reasons.clear_on(key, node);
     }
@@ -68,6 +79,7 @@ impl Supervisor {
     pub(crate) fn child_undeclared(&mut self, key: &Key) {
         self.forget_restarts(key);
         self.last_failures.0.remove(key);
+        self.waiting_states.0.remove(key);
         self.failed_handovers.reasons.0.remove(key);
     }
 }

@@ -72,6 +72,7 @@ pub(crate) struct Supervisor {
     backoff_until: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
     last_failures: failing::LastFailures,
+    waiting_states: failing::LastFailures,
     failed_handovers: handovers::FailedHandovers,
     alters: alters::SpecAlters,
     /// Counts visited instances, so that simulations can bound the work of a step.
@@ -301,6 +302,16 @@ impl Supervisor {
         restarts.failed_starts.retain(|dot| !dots.contains(dot));
         if restarts.failed_starts.is_empty() {
             self.forget_restarts(key);
+        }
+    }
+
+    /// Lets all back-offs end by `until`.
+    pub(crate) fn shorten_backoffs(&mut self, until: Time) {
+        while self.due.last().is_some_and(|(at, _)| *at > until)
+            && let Some((_, key)) = self.due.pop_last()
+        {
+            self.backoff_until.insert(key.clone(), until);
+            self.due.insert((until, key));
         }
     }
 

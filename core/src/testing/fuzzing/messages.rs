@@ -215,6 +215,7 @@ impl Draw<'_> {
         let id = self.child();
         let kind = self.spec(Vec::new()).kind;
         match self.below(5) {
+            0 if self.coin() => HubMessage::Depositing,
             0 if self.coin() => HubMessage::LeaveAccount(LeaveAccount {
                 casts: number,
                 is_failure: self.coin(),
@@ -270,6 +271,7 @@ impl Draw<'_> {
             3 => HandoverStep::Taken(Ok(())),
             4 => HandoverStep::Taken(Err("no".into())),
             5 => HandoverStep::Commit,
+            _ if self.coin() => HandoverStep::Keeps,
             _ => HandoverStep::Abort,
         };
 
@@ -416,6 +418,7 @@ impl Draw<'_> {
             7 => Some(Act::HandOver(self.node(), self.number())),
             8 => Some(Act::Merge(self.node(), self.number())),
             9 => Some(Act::Promote),
+            _ if self.coin() => Some(Act::Hold),
             _ => Some(Act::Demote),
         };
         let view = (self.number(), self.number());
@@ -440,6 +443,8 @@ impl Draw<'_> {
             log: self.number(),
             token: self.number(),
             restarted: self.some(Self::number),
+            deposits: self.some(Self::number),
+            waiting: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
             unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
             grants: self.some(Self::grant),

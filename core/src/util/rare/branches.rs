@@ -91,6 +91,8 @@ branches! {
     SuccessorRefused,
     /// An instance has failed with a state that is kept on its own node, so the state waits there.
     StateWaits,
+    /// A node takes the state of a leaving member as a deposit.
+    StateDeposited,
     /// A successor has begun to serve, and is aborted because another copy serves by now.
     SuccessorOvertaken,
     /// A copy is offered a state that it has already merged.

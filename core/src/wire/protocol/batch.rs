@@ -1,5 +1,6 @@
 //! One message of a member's stream of changes.
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -132,6 +133,12 @@ pub struct Batch {
     /// The children that the sender cannot take, if that has changed. Applied first.
     #[serde(skip)]
     pub refusals: Option<Arc<Refusals>>,
+    /// The sequence numbers of those `rows` that stand for a deposit, or for its holder.
+    #[serde(skip)]
+    pub deposits: Vec<u64>,
+    /// Children whose states wait on the sender after a failure there, applied with the failures.
+    #[serde(skip)]
+    pub waiting: Vec<WireFailure>,
 }
 
 impl Batch {
@@ -139,8 +146,13 @@ impl Batch {
     #[must_use]
     pub fn changes(&self) -> usize {
         let attached = self.assigns.len() + self.metadata.len();
-        let declared = self.starts.len() + attached + self.stops.len() + self.failures.len();
+        let declared = self.starts.len() + attached + self.stops.len() + self.failures.len() + self.waiting.len();
         declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len() + self.failing.len()
+    }
+
+    /// Whether the batch uses a field that [`Tail::Version10`] is the first to have.
+    pub(crate) fn needs_version_10(&self) -> bool {
+        !self.deposits.is_empty() || !self.waiting.is_empty()
     }
 
     /// Whether the batch uses a field that [`Tail::Version5`] is the first to have.
@@ -189,6 +201,28 @@ enum Tail {
         #[serde(with = "bounded::list")] Vec<WireMetadata>,
         Arc<Refusals>,
     ),
+    Version10(Box<Tail10>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Tail10 {
+    pause: Option<Pause>,
+    #[serde(with = "bounded::list")]
+    grants: Vec<WireGrant>,
+    #[serde(with = "bounded::list")]
+    unreadable: Vec<WireFailure>,
+    prompt: Prompt,
+    #[serde(with = "bounded::list")]
+    acks: Vec<WireAck>,
+    #[serde(with = "bounded::list")]
+    failing: Vec<(WireFailure, u64)>,
+    #[serde(with = "bounded::list")]
+    metadata: Vec<WireMetadata>,
+    refusals: Option<Arc<Refusals>>,
+    #[serde(with = "bounded::list")]
+    deposits: Vec<u64>,
+    #[serde(with = "bounded::list")]
+    waiting: Vec<WireFailure>,
 }
 
 impl Serialize for Batch {
@@ -199,6 +233,18 @@ impl Serialize for Batch {
         let grants = self.grants.clone();
         let unreadable = self.unreadable.clone();
         let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
+            (pause, ..) if self.needs_version_10() => Tail::Version10(Box::new(Tail10 {
+                pause,
+                grants,
+                unreadable,
+                prompt: self.prompt.clone(),
+                acks: self.acks.clone(),
+                failing: self.failing.clone(),
+                metadata: self.metadata.clone(),
+                refusals: self.refusals.clone(),
+                deposits: self.deposits.clone(),
+                waiting: self.waiting.clone(),
+            })),
             (pause, ..) if !self.metadata.is_empty() || self.refusals.is_some() => {
                 let prompt = self.prompt.clone();
                 let acks = self.acks.clone();
@@ -243,6 +289,22 @@ impl<'de> Deserialize<'de> for Batch {
             Tail::Version9(pause, grants, unreadable, prompt, acks, failing, metadata, refusals) => {
                 let refusals = Some(refusals);
                 return Ok(Batch { pause, grants, unreadable, prompt, acks, failing, metadata, refusals, ..batch });
+            }
+            Tail::Version10(tail) => {
+                let Tail10 {
+                    pause,
+                    grants,
+                    unreadable,
+                    prompt,
+                    acks,
+                    failing,
+                    metadata,
+                    refusals,
+                    deposits,
+                    waiting,
+                } = *tail;
+                let batch = Batch { pause, grants, unreadable, prompt, acks, failing, metadata, refusals, ..batch };
+                return Ok(Batch { deposits, waiting, ..batch });
             }
         };
         Ok(Batch { pause, grants, unreadable, ..batch })

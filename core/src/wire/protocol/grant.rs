@@ -84,4 +84,6 @@ pub enum Act {
     Promote,
     /// Make the local copy passive.
     Demote,
+    /// Take a leaving member's state as a deposit, without running user code. A standby on this member gives way.
+    Hold,
 }

@@ -77,4 +77,6 @@ pub enum HandoverStep {
         /// When this offer was sent, on the clock that the belongings refer to.
         sent_at: Time,
     },
+    /// Answers the `Commit` of a deposit: the target's node keeps the state until an instance serves with it.
+    Keeps,
 }

@@ -457,6 +457,9 @@ pub enum HubMessage {
     },
     /// The losses of the sender's leave. Sent just before the sender goes, if there are any.
     LeaveAccount(LeaveAccount),
+    /// The sender leaves, and waits no longer for successors that serve: the homes are to find keepers for its states.
+    /// Repeated until the sender has no state left.
+    Depositing,
 }
 
 impl HubMessage {

@@ -56,7 +56,7 @@ impl Driver {
                 self.children.note_dropped(&hub, id, cause);
             }
             Effect::Abandon { hub } => self.abandon(now, hub),
-            Effect::PeerLoss { hub, node, account } => self.report_peer_loss(now, &hub, &node, account),
+            Effect::PeerLoss { hub, node, account } => self.report_peer_loss(now, &hub, &node, &account),
             Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dialler.dial(addr),
             Effect::Hangup { member, reason } => {

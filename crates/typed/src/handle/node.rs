@@ -140,7 +140,7 @@ impl NodeHandle {
     /// the node has left, and after a [shutdown](Self::shutdown) without a leave.
     #[must_use]
     pub fn leave_account(&self) -> Option<LeaveAccount> {
-        self.0.leave_account.get().copied()
+        self.0.leave_account.get().cloned()
     }
 
     /// The children, by hub, that would be lost if this node left now while other nodes stay, with the reason why those

@@ -171,21 +171,19 @@ async fn a_whole_leave_has_an_empty_account() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn states_count_when_the_successors_start_too_slowly() {
+async fn the_account_names_the_keeper_when_the_successors_start_too_slowly() {
     log::listen();
     for migration in ["cold:handover", "hot:handover"] {
         let cluster = Cluster::with_taker(&Network::default(), migration, 5).await;
         cluster.workshop.lock().unwrap().start_time = 60 * SECOND;
 
         let (result, account) = cluster.leave(TIMEOUT).await;
-        assert_eq!(result, Err(SignalLeaveError::ChildrenEnded(5)), "{migration}");
+        assert_eq!(result, Ok(()), "{migration}");
+        assert_eq!(account.to_string(), "children=0 states=0 casts=0 callbacks=0 tasks=0 keepers=n2:5");
+        assert_eq!(cluster.findings(), [""; 0]);
 
-        let loss = "children=5 states=5 casts=0 callbacks=0 tasks=0";
-        assert_eq!(account.to_string(), loss, "{migration}");
-        assert_eq!(cluster.findings(), [format!("n1 has left with a loss: {loss}")]);
-
-        let lines = log::about("the leave has lost work");
-        assert!(matches!(&lines[..], [line] if line.starts_with("ERROR") && line.contains(loss)), "{lines:?}");
+        let lines = log::about("other nodes keep states");
+        assert!(matches!(&lines[..], [line] if line.contains("keepers=n2:5")), "{lines:?}");
     }
 }
 
@@ -206,20 +204,27 @@ async fn casts_count_when_the_link_is_too_slow() {
 
 #[tokio::test(start_paused = true)]
 async fn the_deadline_counts_the_running_callback_and_the_mailbox() {
+    log::listen();
     let cluster = Cluster::with_taker(&Network::default(), "cold:handover", 1).await;
     cluster.cast(1, 60 * SECOND, 0).await;
     cluster.cast(10, Duration::ZERO, 0).await;
 
     let (result, account) = cluster.leave(TIMEOUT).await;
     assert_eq!(result, Err(SignalLeaveError::ChildrenEnded(1)));
-    assert_eq!(account.to_string(), "children=1 states=1 casts=10 callbacks=1 tasks=0");
     assert_eq!(cluster.finished(), 0);
+
+    let loss = "children=1 states=1 casts=10 callbacks=1 tasks=0";
+    assert_eq!(account.to_string(), loss);
+    assert_eq!(cluster.findings(), [format!("n1 has left with a loss: {loss}")]);
+
+    let lines = log::about("the leave has lost work");
+    assert!(matches!(&lines[..], [line] if line.starts_with("ERROR") && line.contains(loss)), "{lines:?}");
 }
 
 #[tokio::test(start_paused = true)]
 async fn leaving_a_hub_counts_lost_states() {
     let cluster = Cluster::with_taker(&Network::default(), "cold:handover", 3).await;
-    cluster.workshop.lock().unwrap().start_time = 60 * SECOND;
+    cluster.workshop.lock().unwrap().failing_snapshots = 3;
 
     assert_eq!(cluster.hub.try_leave(TIMEOUT).await, Ok(3));
     until("the taker knows", || cluster.findings().len() == 1).await;

@@ -38,7 +38,7 @@ impl Driver {
     }
 
     /// Reports the account of a node that has left, whose own findings have ended with it.
-    pub(crate) fn report_peer_loss(&self, now: Time, hub: &HubId, node: &NodeId, account: LeaveAccount) {
+    pub(crate) fn report_peer_loss(&self, now: Time, hub: &HubId, node: &NodeId, account: &LeaveAccount) {
         let Some(handle) = self.children.hub(hub) else { return };
         crate::log::warn!(%hub, peer = %node, "a node has left with a loss: {account}");
 

@@ -1,5 +1,6 @@
 //! Callbacks that fail or hang in a move, on some nodes or on all, for a while or for ever.
 
+mod deposits;
 mod readiness;
 mod refusals;
 mod states;
@@ -21,6 +22,9 @@ use crate::reporting::symptoms::checks;
 use crate::support::{Network, config, id, node, until};
 
 const MINUTE: Duration = Duration::from_secs(60);
+
+/// From this count on, a counter defers its moves.
+const LONG_JOB: u32 = 1_000_000;
 
 fn seconds(count: u64) -> Duration {
     Duration::from_secs(count)
@@ -92,6 +96,8 @@ impl Fault {
 struct World {
     faults: Mutex<Vec<Fault>>,
     diary: Mutex<Vec<(Callback, String, String)>>,
+    /// The bytes that each snapshot has beside its count.
+    ballast: Mutex<usize>,
 }
 
 impl World {
@@ -177,18 +183,23 @@ impl<const IS_ROOM: bool> Child for Counter<IS_ROOM> {
         }
     }
 
+    fn defer_move(&self) -> Option<Duration> {
+        (self.0 >= LONG_JOB).then_some(2 * MINUTE)
+    }
+
     async fn stop(&mut self, _: StopCause, ctx: &mut Context<Self>) {
         _ = Self::run(Callback::Stop, ctx).await;
     }
 
     async fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
         Self::run(Callback::Prepare, ctx).await?;
-        State::of(&self.0).map(Some)
+        let ballast = *ctx.resource::<Arc<World>>()?.ballast.lock().unwrap();
+        State::of(&(self.0, "x".repeat(ballast))).map(Some)
     }
 
     async fn accept_handover(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
         Self::run(Callback::Accept, ctx).await?;
-        state.read().map(|count| self.0 = count)
+        state.read().map(|(count, _): (u32, String)| self.0 = count)
     }
 }
 

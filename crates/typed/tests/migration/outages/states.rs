@@ -61,18 +61,6 @@ async fn a_leave_outlasts_an_outage_and_the_other_nodes_stay_ready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leave_that_ends_during_an_outage_counts_every_state() {
-    for swap in [hot(), cold()] {
-        for mishap in [Fails, Hangs] {
-            let mut cluster = Cluster::new(swap.clone(), &["n1", "n2"], 12).await;
-            let held = cluster.running_on("n2") as u64;
-            cluster.inject(fault(Begin, mishap));
-            assert_eq!(cluster.leave("n2", seconds(10)).await, held, "{swap:?} {mishap:?}");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_leave_tries_other_takers() {
     for swap in [hot(), cold()] {
         let mut cluster = Cluster::new(swap.clone(), &["n1", "n2", "n3"], 20).await;
@@ -249,16 +237,14 @@ async fn dropping_a_state_ends_the_successor_that_hangs_with_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_state_waits_for_ten_minutes() {
-    for (minutes, count) in [(9, 7), (11, 0)] {
-        let (cluster, room) = poisoned(cold()).await;
-        sleep(minutes * MINUTE).await;
-        assert!(cluster.take_diary(Begin, "n1").len() < 400, "the tries back off");
+async fn a_state_waits_without_a_time_limit() {
+    let (cluster, room) = poisoned(cold()).await;
+    sleep(30 * MINUTE).await;
+    assert!(cluster.take_diary(Begin, "n1").len() < 1_000, "the tries back off");
 
-        cluster.heal();
-        sleep(seconds(10)).await;
-        assert_eq!(cluster.room(&room).call(0).await, Ok(count));
-    }
+    cluster.heal();
+    sleep(seconds(10)).await;
+    assert_eq!(cluster.room(&room).call(0).await, Ok(7));
 }
 
 #[tokio::test(start_paused = true)]
@@ -360,11 +346,12 @@ async fn a_leaving_node_hands_on_the_state_of_a_successor_that_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leave_without_a_taker_counts_the_state_of_a_successor_that_hangs() {
+async fn a_leave_without_a_taker_deposits_the_state_of_a_successor_that_hangs() {
     let (mut cluster, _) = orphan_hangs(cold()).await;
     cluster.hub("n3").operator().cordon().await.unwrap();
     sleep(seconds(1)).await;
+    assert_eq!(cluster.leave("n2", seconds(15)).await, 0);
 
-    let hanging = cluster.rooms - cluster.running_on("n3");
-    assert_eq!(cluster.leave("n2", seconds(15)).await, hanging as u64);
+    cluster.hub("n3").operator().uncordon().await.unwrap();
+    assert_eq!(cluster.lost_rooms().await, 0);
 }
