@@ -148,6 +148,8 @@ impl Plan {
             state_big: rate(StateBig),
             slow_states: rate(StateSlow) / 2,
             state_stale: if self.point.has(StateSlow) { percent(50) } else { 0 },
+            serving_time: 0,
+            state_len: 0,
             adopt_refused: rate(StateRefused),
             adopt_hangs: rate(StateHangs),
             adopt_slow: rate(StateSlow),

@@ -51,7 +51,7 @@ impl World {
     }
 
     /// The highest protocol version of a host's latest incarnation.
-    pub(super) fn protocol(&self, host: HostId) -> u16 {
+    pub(crate) fn protocol(&self, host: HostId) -> u16 {
         self.hosts[host].protocols.last().copied().unwrap_or(PROTOCOL)
     }
 

@@ -1,5 +1,6 @@
 //! The actions of the model and their effects. They stand in for the driver, the network and the membership layer.
 
+use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
@@ -157,6 +158,12 @@ impl Cluster {
         let patient = Duration::from_secs(24 * 3_600);
         let request = match ask {
             Ask::Leave(at) => return self.feed(state, at, HubInput::Leave),
+            Ask::LeaveSoon(at) => {
+                if let Some(side) = &mut state.nodes[at] {
+                    Arc::make_mut(&mut side.hub).plan_leave(side.now, side.now + 6 * SOON);
+                }
+                return self.feed(state, at, HubInput::Leave);
+            }
             Ask::Start(_, name) => Request::Start {
                 hub,
                 children: vec![ChildSpec::new(child(name), Kind::new("k").unwrap(), [])],
@@ -202,6 +209,7 @@ impl Cluster {
 
         let mut now = side.now;
         let soon = now + SOON;
+        let mut answers = VecDeque::new();
         let mut next = Some((now, input));
         while let Some((due, input)) = next {
             now = now.max(due);
@@ -213,6 +221,7 @@ impl Cluster {
                 return;
             }
 
+            answers.extend(outputs.iter().filter_map(answer_of_handover));
             self.carry_out(state, at, &hub, outputs);
 
             // Acknowledgements stay deferred only while a row may come to carry them, or no state would be at rest.
@@ -220,7 +229,9 @@ impl Cluster {
             if instances.all(|instance| instance.phase != InstancePhase::Starting) {
                 hub.hurry_acks();
             }
-            next = hub.next_timeout().filter(|due| *due <= soon).map(|due| (due, HubInput::Tick));
+
+            let tick = hub.next_timeout().filter(|due| *due <= soon).map(|due| (due, HubInput::Tick));
+            next = answers.pop_front().map(|answer| (now, answer)).or(tick);
         }
 
         self.note_removed(state, at, &hub);
@@ -247,9 +258,12 @@ impl Cluster {
                     }
                 }
                 Output::Send(to, body) => self.send(state, at, &to, body),
-                Output::Effect(Effect::Start { spec, pid, role, .. }, _) => {
+                Output::Effect(Effect::Start { spec, pid, role, standby, .. }, _) => {
                     if locked {
                         state.broken.insert("LOCKED");
+                    }
+                    if !standby && self.must_keep_states(state) {
+                        state.broken.insert("HANDOVER");
                     }
                     self.begin_instance(state, at, (pid.sequence, &spec.id), role);
                 }
@@ -272,6 +286,12 @@ impl Cluster {
                 _ => {}
             }
         }
+    }
+
+    /// Whether the children run with handover, and no node has crashed, so that no child may start from its arguments.
+    fn must_keep_states(&self, state: &State) -> bool {
+        let scenario = &self.scenario;
+        scenario.config.migration.hands_over() && state.asked > scenario.before.len() && state.alive().count() == NODES
     }
 
     fn send(&self, state: &mut State, at: usize, to: &Member, body: HubMessage) {
@@ -363,6 +383,21 @@ impl Cluster {
             }
         }
     }
+}
+
+/// The callbacks of a handover succeed at once.
+fn answer_of_handover(output: &Output) -> Option<HubInput> {
+    let (sequence, event) = match *output {
+        Output::Effect(Effect::TakeState { sequence, attempt, .. }, _) => {
+            (sequence, ChildEvent::State { attempt, state: Ok("state".into()), queued: Vec::new() })
+        }
+        Output::Effect(Effect::GiveState { sequence, .. }, _) => (sequence, ChildEvent::StateTaken { result: Ok(()) }),
+        Output::Effect(Effect::BeginServing { sequence, .. }, _) => {
+            (sequence, ChildEvent::ServingBegun { result: Ok(()) })
+        }
+        _ => return None,
+    };
+    Some(HubInput::Child { sequence, event })
 }
 
 /// A bit mask of the nodes that are in the view of `at` and have `at` in theirs.

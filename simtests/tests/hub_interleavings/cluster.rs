@@ -23,12 +23,14 @@ pub(crate) enum Ask {
     Stop(usize, &'static str),
     /// Leave the hub.
     Leave(usize),
+    /// Leave the hub with so little time that the node's next timer begins the deposits.
+    LeaveSoon(usize),
 }
 
 impl Ask {
     pub(crate) fn at(self) -> usize {
         match self {
-            Ask::Start(at, _) | Ask::Stop(at, _) | Ask::Leave(at) => at,
+            Ask::Start(at, _) | Ask::Stop(at, _) | Ask::Leave(at) | Ask::LeaveSoon(at) => at,
         }
     }
 }
@@ -60,7 +62,7 @@ impl Scenario {
     /// Three nodes that have met, with no requests and no faults.
     pub(crate) fn new() -> Self {
         let mut config = HubConfig::new(HubId::new("h").unwrap());
-        // The instances of this model have no states.
+        // Only the scenarios of deposits hand states over.
         config.migration = config.migration.without_handover();
         config.first_start = true;
         // Disable the periodic registry comparisons, since they would never end. Nodes still compare their registries
@@ -100,7 +102,7 @@ impl Cluster {
         let asks = scenario.before.iter().chain(&scenario.script);
         let named = asks.filter_map(|ask| match ask {
             Ask::Start(_, child) | Ask::Stop(_, child) => Some(ChildId::new(child).unwrap()),
-            Ask::Leave(_) => None,
+            Ask::Leave(_) | Ask::LeaveSoon(_) => None,
         });
         let state = State {
             nodes: [const { None }; NODES],

@@ -32,6 +32,9 @@ pub(crate) fn always() -> Vec<Property<Cluster>> {
                 && (!cluster.has_one_active() || !all_agree(state) || cluster.children.iter().all(one))
         }),
         Property::always("COLD ended there before it starts here", |_, state: &State| !state.broken.contains("COLD")),
+        Property::always("HANDOVER no planned move loses a state", |_, state: &State| {
+            !state.broken.contains("HANDOVER")
+        }),
         Property::always("ANSWERED one answer a request", |_, state: &State| !state.broken.contains("ANSWERED")),
         Property::always("AGREE, TRUTH, REST what is at rest is right", |cluster: &Cluster, state: &State| {
             !all_agree(state) || !is_quiet(state) || is_right(cluster, state)

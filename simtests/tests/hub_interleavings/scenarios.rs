@@ -5,7 +5,8 @@
 //! Without `SIM_LONG=1`, only the small scenarios are explored completely.
 //! `MODEL=large` explores the larger spaces of the nightly run instead.
 
-use process_hub_core::config::{Factor, Model as Serving, Partition, Redundancy, Signal};
+use process_hub_core::config::{Factor, Migration, Model as Serving, Partition, Redundancy, Signal};
+use process_hub_core::internals::{HandoverStep, HubMessage};
 use process_hub_core::spec::Role;
 use process_hub_core::status::Phase;
 use stateright::{Checker, Model};
@@ -314,6 +315,40 @@ fn a_node_dies_as_it_leaves() {
             ..starts(CHILD_OF_N3)
         },
     );
+}
+
+/// The leaving node may begin its deposits at any step of an ordinary move.
+fn deposits(budget: Budget) -> Scenario {
+    let sometimes: [Sometimes; 2] = [
+        ("a keeper confirms the state", |_, state| {
+            let mut letters = state.wires.values().flatten();
+            letters.any(|letter| matches!(letter.body, HubMessage::Handover { step: HandoverStep::Keeps, .. }))
+        }),
+        ("another serves, and all is at rest", |_, state| {
+            is_quiet(state) && (serves(state, 0) || serves(state, 1))
+        }),
+    ];
+
+    let mut scenario = Scenario {
+        script: vec![Ask::LeaveSoon(2)],
+        budget,
+        delays: delays(0),
+        sometimes: sometimes.into(),
+        ..starts(CHILD_OF_N3)
+    };
+    scenario.config.migration = Migration::cold_swap().with_handover();
+    scenario
+}
+
+#[test]
+fn a_node_deposits_a_state() {
+    check("deposit, a loss, a timer", deposits(Budget { losses: 1, wakes: 1, ..Budget::default() }));
+}
+
+#[test]
+fn a_node_dies_as_it_deposits_a_state() {
+    let budget = Budget { crashes: 1, wakes: 1, ..Budget::default() };
+    check("deposit, crash, a timer", Scenario { crashable: vec![2], ..deposits(budget) });
 }
 
 fn pair(mut scenario: Scenario) -> Scenario {

@@ -23,7 +23,7 @@ impl Children {
         it.frozen = true;
         it.cancelled_attempt = it.snapshot_attempt.take();
         it.is_in_callback = true;
-        it.schedule(cx, takes, ChildStep::ServingBegun);
+        it.schedule(cx, takes.max(faults.serving_time), ChildStep::ServingBegun);
     }
 
     /// Lets `begin_serving` return, once the instance has finished its current message. The callback may fail or panic.

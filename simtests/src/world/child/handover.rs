@@ -87,6 +87,7 @@ impl Instance {
         let refuses = cx.dice.occurs(&roll, QuirkKind::StateRefused, cx.child_faults.state_refused);
         let big = cx.dice.occurs(&roll, QuirkKind::StateBig, cx.child_faults.state_big);
         let len = if big { roll.span(300_000, 3_000_000) } else { roll.span(28, 2_000) };
+        let len = len.max(cx.child_faults.state_len);
 
         let stale = cx.dice.occurs(&roll, QuirkKind::StateStale, cx.child_faults.state_stale);
         let source = (self.process.0, self.process.1, self.sequence);

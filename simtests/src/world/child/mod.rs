@@ -63,6 +63,9 @@ pub(crate) struct ChildFaults {
     pub(crate) adopt_hangs: u32,
     /// A copy is slow to adopt a state.
     pub(crate) adopt_slow: u32,
+    /// No rates: the least time of every `begin_serving`, in microseconds, and the least size of every state.
+    pub(crate) serving_time: u64,
+    pub(crate) state_len: u64,
     /// A hook handler sends a request while it handles the event.
     pub(crate) hook_requests: u32,
     /// The driver delays an instance's event, and all later child events on that host.

@@ -100,9 +100,9 @@ impl Run {
         self.check_no_trace(promises)
     }
 
-    /// Starts enough children that several of each kind move with any node.
+    /// Starts enough children that several of each kind move with any node, and often many more than may move at once.
     fn start_two_kinds(&mut self, hosts: &[HostId], random: &mut Random) -> BTreeSet<ChildId> {
-        let count = random.log_between(4, 24);
+        let count = random.log_between(4, 40);
         (0..count)
             .map(|_| self.start_child_of_any_kind(hosts[0], hosts, random))
             .collect()
@@ -219,7 +219,22 @@ impl Run {
     }
 
     fn leave_and_return(&mut self, promises: &mut Promises, host: HostId, random: &mut Random) -> Option<()> {
-        if self.leave_at_random(promises, host, random)? {
+        // Slow callbacks and large states limit how many children can move before the deadline.
+        if random.chance(percent(40)) {
+            self.world.count("leave_with_slow_callbacks");
+            self.world.child_faults.serving_time = random.between(SECOND / 2, 3 * SECOND);
+        }
+        if random.chance(percent(25)) {
+            self.world.count("leave_with_large_states");
+            self.world.child_faults.state_len = 300_000;
+        }
+        let has_left = self.leave_at_random(promises, host, random)?;
+
+        self.world.child_faults.state_len = 0;
+        let serving_time = std::mem::take(&mut self.world.child_faults.serving_time);
+        self.watch(promises, serving_time)?;
+
+        if has_left {
             self.watch(promises, random.log_between(MILLISECOND, 20 * SECOND))?;
             self.world.boot(host, false);
         }

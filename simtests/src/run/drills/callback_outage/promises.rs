@@ -12,6 +12,7 @@ use process_hub_core::id::{ChildId, Kind};
 use process_hub_core::request::Target;
 use process_hub_core::spec::Restart;
 use process_hub_core::status::NotReady;
+use process_hub_core::wire::PROTOCOL;
 
 use super::NEW_FOR;
 use crate::base::names::node_name;
@@ -31,6 +32,8 @@ const READINESS_LAG: u64 = 4 * SECOND;
 const SLOW_CALLBACK: u64 = 5 * SECOND;
 /// How long a leave may take to find a taker that works, beside the time for the moves themselves.
 const TIME_TO_FIND_TAKER: u64 = 8 * SECOND;
+/// How long the transfers of a leaver's states may take.
+const TIME_TO_DEPOSIT: u64 = 2 * SECOND;
 /// How long an outage may leave traces, beside the time for the moves themselves.
 const TIME_TO_RECOVER: u64 = 60 * SECOND;
 /// The tries of a kind that a back-off allows at first. Later it allows one in `LONG_BACK_OFF`.
@@ -240,7 +243,15 @@ impl Run {
         self.report_check(by, KEEPS_STATE, problem)
     }
 
-    /// The children that the outage may keep from reaching another node before the deadline of a leave.
+    /// Whether a leave must save every state, however long the callbacks of successors fail or hang. Its last two
+    /// thirds must allow for a callback that is killed, and for the transfers.
+    fn saves_all_states(&self, hosts: &[HostId], deadline: u64) -> bool {
+        let bounds = self.bounds();
+        let has_time = deadline * 2 / 3 >= bounds.stop + 2 * bounds.answers + TIME_TO_DEPOSIT;
+        has_time && bounds.all_hand_over && hosts.iter().all(|host| self.world.protocol(*host) == PROTOCOL)
+    }
+
+    /// The children whose states may not reach another node before the deadline of a leave.
     pub(super) fn children_without_taker(
         &self,
         promises: &Promises,
@@ -248,12 +259,16 @@ impl Run {
         since: u64,
         deadline: u64,
     ) -> BTreeSet<ChildId> {
+        if self.saves_all_states(&promises.hosts, deadline) {
+            return BTreeSet::new();
+        }
+
         let turns = promises.children.len() as u64 / self.bounds().at_a_time;
         let needed = self.bounds().leaves + turns * self.bounds().turn;
         let outage = self.world.callbacks.outage.as_ref();
         // A leave keeps the last third of its time for the ends of its children.
         let last_chance = (since + deadline * 2 / 3).saturating_sub(needed + TIME_TO_FIND_TAKER);
-        let is_short = last_chance < since;
+        let is_short = last_chance < since || self.world.child_faults.serving_time > 0;
         if !is_short && outage.is_none_or(|outage| outage.until <= last_chance) && self.has_stand_ins() {
             return BTreeSet::new();
         }
