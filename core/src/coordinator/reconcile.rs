@@ -145,7 +145,7 @@ impl Hub {
         // Kept casts go only to an active copy, so a passive copy would wait for its own successor.
         let awaits_casts = mine.role == Role::Active && self.calls.delays_move(key);
         if mine.state == RowState::Running
-            && !self.migrations.is_leave_urgent()
+            && !self.migrations.needs_state_now(&self.site, key)
             && (moves && awaits_casts
                 || self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())
                 || self

@@ -86,6 +86,8 @@ impl Migrations {
     /// Makes a standby's snapshot a state that this node keeps, and confirms that to the sender.
     pub(crate) fn take_deposit(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64) {
         reached!(StateDeposited);
+        // The instance of a former standby may take long to end.
+        self.holders.remove(sequence);
         self.adopt_snapshot(step.now, sequence);
         self.confirm_deposit(step, site, sequence);
     }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | the beginning | `Paced` | move as at any other time, so this node keeps each state until a successor serves. A child that no owner takes goes on serving |
 //! | a third | `Depositing` | all give their snapshots, and members that stay [keep](super::deposits) those |
-//! | a half | `Urgent` | no longer defer their moves |
+//! | a half | `Urgent` | no longer defer their moves, if they have handover |
 //! | two thirds | `Last` | end without their states, if they have neither a taker nor a keeper |
 
 use crate::driver::StopReason;
@@ -136,9 +136,10 @@ impl Migrations {
         self.leave.as_ref().is_some_and(|leave| leave.deposits)
     }
 
-    /// Whether this node's leave has no time left for instances and handlers that delay a move.
-    pub(crate) fn is_leave_urgent(&self) -> bool {
-        self.leave.as_ref().is_some_and(|leave| leave.stage >= LeaveStage::Urgent)
+    /// Whether this node's leave needs the child's state now, although the instance or a handler delays the move. A
+    /// child without handover gains nothing from an early end.
+    pub(crate) fn needs_state_now(&self, site: &Site, key: &Key) -> bool {
+        self.leave.as_ref().is_some_and(|leave| leave.stage >= LeaveStage::Urgent) && site.move_settings(key).hands_over
     }
 
     /// The action that a leaving node takes with a serving copy in place of the order `act`. To end a copy and keep its

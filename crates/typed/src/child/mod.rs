@@ -186,7 +186,7 @@ pub trait Child: Sized + Send + 'static {
     /// cheap. Default: `None`.
     ///
     /// A deferral delays rebalancing, [`Operator::migrate`](crate::Operator::migrate), a drain, and the node's leaving
-    /// the cluster (for half of the leave's timeout). It does not delay a stop, the reaction to a lost quorum, or a move
+    /// the cluster (up to its deadline, or with handover for half of its time). It does not delay a stop, the reaction to a lost quorum, or a move
     /// that has begun. It has no effect where the successor does not wait for this instance: under hot swap without
     /// handover, and under autonomous migration.
     fn defer_move(&self) -> Option<Duration> {

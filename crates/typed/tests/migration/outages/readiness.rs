@@ -66,17 +66,13 @@ async fn a_release_that_cannot_read_the_arguments_is_never_ready_and_stops_no_ch
         assert!(checks(&bad).contains(&"cannot_start".to_owned()));
         assert_eq!(cluster.take_diary(Start, "n1"), [""; 0]);
 
-        let old = &cluster.nodes["n1"].0;
-        assert_eq!(old.last_copies().await.unwrap()[0].children, 12);
-        assert!(old.try_leave(seconds(5)).await.is_err());
-
         // The label makes the node ready, but no more able to read the arguments.
         bad.operator()
             .set_labels(["accept-loss:room"].into_iter().collect())
             .await
             .unwrap();
         sleep(seconds(1)).await;
-        assert_eq!((bad.readiness(), old.last_copies().await.unwrap().len()), (Ok(()), 1));
+        assert_eq!((bad.readiness(), cluster.running_on("n1")), (Ok(()), 12));
         bad.operator().set_labels(Default::default()).await.unwrap();
         until("the demand returns", || bad.readiness().is_err()).await;
 

@@ -93,8 +93,13 @@ async fn bad_states_hold_up_no_other_child() {
 
         cluster.join("n2").await;
         sleep(seconds(5)).await;
-        assert_eq!(cluster.leave("n1", seconds(30)).await, 10, "{swap:?}");
-        assert_eq!(cluster.lost_rooms().await, 10);
+        assert_eq!(cluster.leave("n1", seconds(30)).await, 0, "{swap:?}");
+        sleep(seconds(5)).await;
+        assert_eq!(cluster.running_on("n2"), 20, "{swap:?}");
+
+        cluster.heal();
+        cluster.assert_no_trace().await;
+        assert_eq!(cluster.lost_rooms().await, 0);
     }
 }
 
@@ -159,7 +164,10 @@ async fn a_try_that_hangs_does_not_hold_up_a_leave() {
     let hanging = cluster.take_diary(Begin, "n2");
     cluster.heal();
     cluster.inject(hanging.iter().fold(fault(Begin, Hangs), Fault::of));
-    assert_eq!(cluster.leave("n1", seconds(15)).await, hanging.len() as u64);
+    assert_eq!(cluster.leave("n1", seconds(15)).await, 0);
+
+    sleep(seconds(2)).await;
+    assert_eq!(cluster.running_on("n2"), 20 - hanging.len());
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,7 +185,7 @@ async fn more_failures_than_a_refusal_can_name_end_with_the_outage() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_state_is_tried_before_a_child_that_is_busy() {
+async fn a_leave_loses_only_the_state_of_a_child_that_is_busy() {
     for busy in 1..4 {
         let mut cluster = Cluster::new(cold(), &["n1"], 4).await;
         cluster.hub("n1").operator().pause().await.unwrap();
@@ -191,7 +199,7 @@ async fn a_waiting_state_is_tried_before_a_child_that_is_busy() {
                 .inject(fault(Callback::Stop, Mishap::Takes(Duration::from_millis(100))).of(format!("room{number}")));
         }
 
-        assert_eq!(cluster.leave("n1", seconds(4)).await, 2, "room{busy}");
+        assert_eq!(cluster.leave("n1", seconds(4)).await, 1, "room{busy}");
     }
 }
 
