@@ -148,7 +148,8 @@ pub enum HookEvent {
         /// The child.
         id: ChildId,
     },
-    /// The state of these children, which ran on this node, has been taken over by their new copies.
+    /// The state of these children, which ran on this node, has been taken over by their new copies. A state that a
+    /// leave deposits has no such event: the account of the leave names its keeper.
     HandoverDelivered {
         /// The node on which the children run now.
         node: NodeId,

@@ -343,8 +343,10 @@ impl Migrations {
                 return None;
             }
             Freshness::Delivered => {
+                // The receiver of a leaver's state may have been a holder, which gives the state to no copy.
+                let successor = committed.filter(|_| !self.is_leaving());
                 step.handed_over
-                    .extend(committed.map(|(member, _)| (member.node, key.id.clone())));
+                    .extend(successor.map(|(member, _)| (member.node, key.id.clone())));
                 return self.drop_state(step, site.config(), sequence);
             }
             Freshness::CommitUnconfirmed if self.outage.is_ongoing() => return Some(HandoverAction::Wait),

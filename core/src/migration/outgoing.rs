@@ -408,8 +408,9 @@ impl Migrations {
                 self.source_mut(sequence)?.sending.as_mut()?.has_receiver_served = Some(true);
                 if sending.is_deposited {
                     *self.keepers.entry(sending.to.0.node.clone()).or_default() += 1;
+                } else {
+                    step.handed_over.push((sending.to.0.node.clone(), key.id.clone()));
                 }
-                step.handed_over.push((sending.to.0.node.clone(), key.id.clone()));
                 return Some(HandoverAction::Stop(StopReason::Moved));
             }
             // Another copy has begun to serve without the state.

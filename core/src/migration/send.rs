@@ -62,7 +62,8 @@ impl Migrations {
 
         let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
         let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;
-        let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
+        let receiver = rows.iter().find(its);
+        let token = receiver.map_or((0, 0), |row| (row.lineage, row.token));
 
         if source.stage == Stage::Kept && !source.has_successor_started {
             source.has_successor_started = true;
@@ -73,6 +74,7 @@ impl Migrations {
         source.is_proven_newest = false;
         let mut sending = Sending::new(to, token, why, step.now);
         sending.has_state_id = merges_by_id(site);
+        sending.is_deposited = receiver.is_some_and(|row| row.is_deposit);
         source.sending = Some(sending);
         self.send_chunks(step, site, sequence, Transmission::Next);
     }

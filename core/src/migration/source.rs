@@ -241,7 +241,7 @@ pub(crate) struct Sending {
     /// Whether the receiver has served, or its node keeps the state. `None` until the receiver's node reports that, or
     /// the receiver's end.
     pub(super) has_receiver_served: Option<bool>,
-    /// Whether the receiver's node has confirmed the state as a deposit.
+    /// Whether the receiver's node takes the state as a deposit.
     pub(super) is_deposited: bool,
     pub(super) has_state_id: bool,
     offered: bool,
