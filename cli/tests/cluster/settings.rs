@@ -162,12 +162,15 @@ fn the_last_host_leaves_once_another_node_can_take_its_children() {
     agreed(&[&n2, &n3], 50);
 }
 
+/// With handover, any node that stays would keep the states of children that it does not take.
+const WITHOUT_STATES: &str = "cold:handover=false";
+
 #[test]
 fn forced_leave_reports_lost_children() {
-    let n1 = Node::start("n1", &[]);
+    let n1 = Node::start("n1", &["--migration", WITHOUT_STATES]);
     start_counters(&n1, "c", 20);
 
-    let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
+    let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0", "--migration", WITHOUT_STATES]);
     meet(&[&n1, &n2]);
     n1.signal(Signal::TERM);
     logs_error(&n1, &["not leaving", "20 children", "n2 has weight 0"]);
@@ -189,11 +192,11 @@ fn forced_leave_reports_lost_children() {
 #[test]
 fn saved_children_return_with_their_node() {
     let dir = tempfile::tempdir().unwrap();
-    let disk = ["--data-dir", dir.path().to_str().unwrap()];
+    let disk = ["--data-dir", dir.path().to_str().unwrap(), "--migration", WITHOUT_STATES];
     let n1 = Node::start("n1", &disk);
     start_counters(&n1, "c", 20);
 
-    let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
+    let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0", "--migration", WITHOUT_STATES]);
     meet(&[&n1, &n2]);
     n1.signal(Signal::TERM);
     logs_error(&n1, &["not leaving", "20 children", "n2 has weight 0"]);

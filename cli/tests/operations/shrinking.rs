@@ -221,7 +221,7 @@ fn all_nodes_stop_together() {
 
 #[test]
 fn deadline_stops_children_that_no_node_takes() {
-    let [n1, n2] = cluster_with(["n1", "n2"], &["--leave-timeout", "12"]);
+    let [n1, n2] = cluster_with(["n1", "n2"], &["--leave-timeout", "12", "--migration", "cold:handover=false"]);
     start_counters(&n1, "c", CHILDREN);
     assert_prints(&n2, &["drain"], "none runs there any more");
 

@@ -99,20 +99,27 @@ fn the_wait_for_a_taker_ends_when_all_nodes_leave() {
 }
 
 #[test]
-fn the_story_names_a_state_that_no_node_takes() {
+fn the_story_names_no_state_that_a_cordoned_node_keeps() {
     let scenario = |cluster: Arc<Cluster>| async move {
         panic!("the leave takes {} s", leave_without_taker(&cluster, async |_| {}).await.as_secs());
     };
     let failure = shows().try_run(scenario).unwrap_err();
-    assert_eq!(failure.message, "the leave takes 10 s");
+    assert_eq!(failure.message, "the leave takes 5 s");
+    assert!(!failure.to_string().contains("is dropped"), "{failure}");
+}
 
-    let dropped: Vec<_> = failure
-        .story
-        .iter()
-        .filter(|line| line.contains("The state of carmen on"))
-        .collect();
-    let cause = "is dropped: no other node can take the child (";
-    assert!(matches!(dropped[..], [line] if line.contains(cause) && line.contains("is cordoned")), "{failure}");
+#[test]
+fn the_story_names_a_state_that_no_node_takes() {
+    let scenario = |cluster: Arc<Cluster>| async move {
+        let [host, one, other] = open(&cluster).await;
+        for index in [one, other, host] {
+            cluster.node(index).leave(LEAVE).await.unwrap();
+        }
+        panic!("all have left");
+    };
+
+    let report = shows().try_run(scenario).unwrap_err().to_string();
+    assert_eq!(report.matches("is dropped: no other node can take the child").count(), 1, "{report}");
 }
 
 #[test]

@@ -231,7 +231,10 @@ fn a_terminated_node_serves_for_two_thirds_of_its_timeout_and_then_leaves_anyway
 
     cluster.run(Duration::from_secs(3));
     assert!(cluster.nodes[0].has_left());
-    assert_eq!(cluster.replies, [Reply::Left(12)]);
+    assert_eq!(cluster.replies, [Reply::Left(0)]);
+
+    let account = cluster.nodes[0].node().leave_account().unwrap();
+    assert_eq!(account.keepers().values().sum::<u64>(), 12);
 }
 
 #[test]

@@ -113,7 +113,14 @@ fn late_signal_during_a_wait(program: Program) {
 
     thread::sleep(SAME_STOP);
     scene.leaver.signal(Signal::INT);
-    assert_reports_loss(&mut scene, "for good");
+    if program == Program::Readme {
+        // The only other node lacks the hub.
+        assert_reports_loss(&mut scene, "for good");
+    } else {
+        assert_eq!(scene.leaver.status(), Some(0));
+        scene.accept_children();
+        scene.assert_states_kept();
+    }
     assert!(scene.leaver.has_logged("the leave is forced"));
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use process_hub_typed::core::Node;
-use process_hub_typed::core::driver::{Effect, ExitReason};
+use process_hub_typed::core::driver::{Effect, ExitReason, Reply};
 use process_hub_typed::core::hook::HookEvent;
 use process_hub_typed::{ChildId, ChildSpec, HubConfig, HubId, Migration, Redundancy, StopReason};
 
@@ -98,6 +98,14 @@ impl StateLossTracker {
                     *reported += 1;
                     self.log_dropped(world, machine, id, reason);
                 }
+            }
+            // The snapshots that no instance has taken yet are with their keepers.
+            Effect::Reply { reply: Reply::Left(_), .. }
+                if node
+                    .leave_account()
+                    .is_some_and(|account| account.states() == 0 && !account.keepers().is_empty()) =>
+            {
+                self.held.retain(|(there, _), held| *there != machine || !held.has_snapshot);
             }
             // A child that is stopped needs no state.
             Effect::RegistryChanged { hub, id } if hub == watched && !self.held.is_empty() && !is_declared(id) => {
