@@ -151,7 +151,8 @@ impl Job {
                     NotReady::NeededForQuorum
                     | NotReady::TryingStates
                     | NotReady::UndecodableStates
-                    | NotReady::CannotStart,
+                    | NotReady::CannotStart
+                    | NotReady::CannotServe,
                 ),
                 _,
             ) => {}

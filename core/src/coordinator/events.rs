@@ -173,7 +173,12 @@ impl Hub {
         }
 
         if stood_by && !stopped {
-            self.successor_failed(step, &key, sequence, FailedIn::LaterCallback, describe_exit(reason));
+            let at = if self.migrations.is_beginning(sequence) {
+                FailedIn::BeginServing
+            } else {
+                FailedIn::AcceptHandover
+            };
+            self.successor_failed(step, &key, sequence, at, describe_exit(reason));
             self.site
                 .supervisor
                 .plan_restart(step, self.site.membership.config(), &key, dot);

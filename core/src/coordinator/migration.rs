@@ -62,7 +62,7 @@ impl Hub {
             HandoverAction::Serve => self.serve(step, key, sequence),
             HandoverAction::Abort => self.abort_standby(step, key, sequence),
             HandoverAction::Fail(reason) => {
-                self.successor_failed(step, key, sequence, FailedIn::LaterCallback, reason);
+                self.successor_failed(step, key, sequence, FailedIn::AcceptHandover, reason);
                 self.abort_standby(step, key, sequence);
             }
             HandoverAction::Reject(answer) => {

@@ -119,7 +119,7 @@ impl Hub {
                     let why = format_smolstr!("its successor could not begin to serve: {reason}");
                     step.failed_handovers.push((key.clone(), self.site.me.node.clone(), why));
                 }
-                self.successor_failed(step, key, sequence, FailedIn::LaterCallback, reason);
+                self.successor_failed(step, key, sequence, FailedIn::BeginServing, reason);
                 self.abort_standby(step, key, sequence);
             }
         }

@@ -510,7 +510,7 @@ impl Migrations {
             .map(|taker| taker.beginning)
     }
 
-    pub(super) fn is_beginning(&self, sequence: u64) -> bool {
+    pub(crate) fn is_beginning(&self, sequence: u64) -> bool {
         matches!(self.beginning_of(sequence), Some(Beginning::Asked | Beginning::Done))
     }
 

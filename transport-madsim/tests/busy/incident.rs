@@ -290,7 +290,7 @@ impl Operator<'_> {
 pub(super) fn readiness(hub: &Hub) -> Readiness {
     match hub.readiness().map_err(NotReady::code) {
         Ok(()) => Readiness::Ready,
-        Err("trying_states" | "cannot_start" | "undecodable_states") => Readiness::Unproven,
+        Err("trying_states" | "cannot_start" | "cannot_serve" | "undecodable_states") => Readiness::Unproven,
         Err(_) => Readiness::Absent,
     }
 }

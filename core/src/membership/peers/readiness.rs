@@ -45,11 +45,13 @@ pub enum NotReady {
     /// The node has joined, and waits until the first child of each kind that moves to it serves. Or the node is
     /// new, and the callbacks of two such children seem to hang.
     TryingStates,
-    /// Children that move to this new node cannot take their states, or cannot begin to serve. Either its release is
+    /// Children that move to this new node cannot take their states: `accept_handover` fails. Either its release is
     /// bad, or something that the children need is away.
     UndecodableStates,
     /// Like [`NotReady::UndecodableStates`], for children whose arguments the node cannot read, or whose start fails.
     CannotStart,
+    /// Like [`NotReady::UndecodableStates`], for children whose `begin_serving` fails.
+    CannotServe,
 }
 
 crate::debug_as_sentence!(NotReady);
@@ -75,6 +77,7 @@ impl NotReady {
             Self::TryingStates => "trying_states",
             Self::UndecodableStates => "undecodable_states",
             Self::CannotStart => "cannot_start",
+            Self::CannotServe => "cannot_serve",
         }
     }
 
@@ -113,6 +116,7 @@ impl fmt::Display for NotReady {
             Self::AwaitsDisk => "the node waits for its disk to confirm a write",
             Self::TryingStates => "the node waits until the first children that move to it serve",
             Self::CannotStart => "the node cannot start the children that move to it",
+            Self::CannotServe => "the children that move to the node cannot begin to serve",
             Self::UndecodableStates => "the node cannot take the states that other nodes hand over",
             Self::NoDisk => {
                 "the hub is locked, and the node has no disk for its quorum's state, so it waits for all nodes"

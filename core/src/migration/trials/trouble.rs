@@ -84,18 +84,20 @@ struct Failure {
     reason: SmolStr,
 }
 
-/// How far a successor had come.
+/// The callback in which a successor has failed. Operators are shown a failure of the last variant that has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum FailedIn {
     Start,
-    LaterCallback,
+    BeginServing,
+    AcceptHandover,
 }
 
 impl FailedIn {
     fn verdict(self) -> NotReady {
         match self {
             Self::Start => NotReady::CannotStart,
-            Self::LaterCallback => NotReady::UndecodableStates,
+            Self::BeginServing => NotReady::CannotServe,
+            Self::AcceptHandover => NotReady::UndecodableStates,
         }
     }
 }

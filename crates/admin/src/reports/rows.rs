@@ -34,6 +34,10 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
             "keep the other nodes running, and mend the cause of the failed moves or this node's release; the node \
              tries again by itself; to lose the kind's states instead, add the label `accept-loss:KIND` to this node"
         }
+        NotReady::CannotServe => {
+            "keep the other nodes running, and mend the cause of the error in `begin_serving`; the node tries again by \
+             itself"
+        }
         NotReady::TryingStates => "ask again soon; if this lasts, `process-hub doctor` names the slow callback",
         NotReady::OtherStore => "give it the store of the others: the log names both",
         NotReady::Rejected => {

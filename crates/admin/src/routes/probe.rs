@@ -108,7 +108,7 @@ async fn ready(
         place
     };
     if is_trusted
-        && matches!(why, NotReady::UndecodableStates | NotReady::CannotStart)
+        && matches!(why, NotReady::UndecodableStates | NotReady::CannotStart | NotReady::CannotServe)
         && let Some(error) = failed_moves(&node, &place, why)
     {
         return Err(error);

@@ -64,12 +64,14 @@ impl Hub {
     }
 
     fn wait_for_readiness(&self, readiness: Result<(), NotReady>) -> ReadyWait {
-        use NotReady::{CannotStart, TryingStates, UndecodableStates};
+        use NotReady::{CannotServe, CannotStart, TryingStates, UndecodableStates};
 
         match readiness {
             Ok(()) => ReadyWait::Over,
             // The callback may be the very one that the proof waits for.
-            Err(TryingStates | CannotStart | UndecodableStates) if CurrentInstance::get().is_some() => ReadyWait::Over,
+            Err(TryingStates | CannotStart | CannotServe | UndecodableStates) if CurrentInstance::get().is_some() => {
+                ReadyWait::Over
+            }
             Err(TryingStates | CannotStart) => {
                 let now = self.runtime().now();
                 let until = *self.shared().awaits_starts_until.get_or_init(|| now + MAX_WAIT_FOR_STARTS);

@@ -322,7 +322,7 @@ async fn a_deadline_and_casts_outlast_a_successor_that_cannot_serve() {
 
     for time in (7_000..12_000).step_by(100) {
         scene.at(time).await;
-        assert_eq!(bad.readiness(), Err(NotReady::UndecodableStates));
+        assert_eq!(bad.readiness(), Err(NotReady::CannotServe));
     }
     assert_eq!(scene.diary.nodes_of("close"), ["n1"]);
     assert_eq!(scene.diary.with_prefix("cast "), Vec::from_iter((0..20).map(|number| number.to_string())));

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use process_hub_core::__private::{HubExt, RefusedState, WaitingState};
+use process_hub_core::status::NotReady;
 
 use crate::layer::{Layer, Symptom};
 use crate::shared::Hub;
@@ -20,14 +21,19 @@ pub(crate) fn report(core: &process_hub_core::Hub, hub: &Hub) {
              again by itself; to lose the kind's states instead, add the label `accept-loss:{kind}` to this node"
         );
 
-        let symptom = if verdict == process_hub_core::status::NotReady::CannotStart {
+        let symptom = if verdict == NotReady::CannotStart {
             // Finding `cannot_start` (warning): while this node [refuses a child](../children/failed-moves.md#the-new-node)
             //   whose arguments it cannot read, or whose start has failed in a move
             Symptom::new("cannot_start", kind.as_str(), &message, &remedy)
+        } else if verdict == NotReady::CannotServe {
+            let remedy =
+                "keep the other nodes running, and mend the cause of the error; the node tries again by itself";
+            // Finding `cannot_serve` (warning): while this node [refuses a child](../children/failed-moves.md#the-new-node)
+            //   whose `begin_serving` has failed in a move
+            Symptom::new("cannot_serve", kind.as_str(), &message, remedy)
         } else {
             // Finding `undecodable_states` (warning): while this node
-            //   [refuses a child](../children/failed-moves.md#the-new-node) that has failed to take its state, or to begin
-            //   serving
+            //   [refuses a child](../children/failed-moves.md#the-new-node) that has failed to take its state
             Symptom::new("undecodable_states", kind.as_str(), &message, &remedy)
         };
         Layer::of(hub).warn(FINDING_TTL, symptom);

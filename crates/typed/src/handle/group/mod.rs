@@ -129,6 +129,7 @@ impl<C: Child> Group<C> {
                 | Err(NotReady::NeededForQuorum
                     | NotReady::TryingStates
                     | NotReady::UndecodableStates
+                    | NotReady::CannotServe
                     | NotReady::CannotStart)
         );
         let metadata = self.metadata.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();

@@ -354,7 +354,7 @@ impl Cluster {
 
     async fn trace(&self) -> Option<String> {
         for (name, (_, hub)) in &self.nodes {
-            let findings = ["cannot_start", "undecodable_states", "state_waits", "slow_successor"];
+            let findings = ["cannot_start", "cannot_serve", "undecodable_states", "state_waits", "slow_successor"];
             if hub.readiness().is_err() || findings.iter().any(|check| self.has_finding(name, check)) {
                 return Some(format!("{name}: {:?}, {:?}", hub.readiness(), checks(hub)));
             }

@@ -19,7 +19,8 @@ async fn a_bad_release_is_never_ready_and_costs_no_state() {
         (Start, Hangs, NotReady::TryingStates),
         (Accept, Fails, NotReady::UndecodableStates),
         (Accept, Panics, NotReady::UndecodableStates),
-        (Begin, Fails, NotReady::UndecodableStates),
+        (Begin, Fails, NotReady::CannotServe),
+        (Begin, Panics, NotReady::CannotServe),
     ];
     for swap in [hot(), cold()] {
         for (callback, mishap, verdict) in verdicts {

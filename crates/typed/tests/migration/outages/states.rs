@@ -252,7 +252,7 @@ async fn a_stop_ends_the_wait_of_a_state() {
     let (cluster, room) = poisoned(hot()).await;
     cluster.any_hub().stop_children([id(&room)]).await.unwrap();
     until("the findings clear", || !cluster.has_finding("n1", "state_waits")).await;
-    assert!(!cluster.has_finding("n2", "undecodable_states"));
+    assert!(!cluster.has_finding("n2", "cannot_serve"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -86,7 +86,7 @@ async fn a_start_can_await_the_readiness_of_its_own_node() {
         cluster.inject(fault(Start, AwaitsReadiness));
         cluster.inject(fault(Begin, Mishap::Fails).on("n2"));
         let new = cluster.join("n2").await;
-        until("the verdict", || new.readiness() == Err(process_hub_typed::NotReady::UndecodableStates)).await;
+        until("the verdict", || new.readiness() == Err(process_hub_typed::NotReady::CannotServe)).await;
 
         // The next try must not wait for the end of the verdict, which only that try can bring.
         cluster.world.faults.lock().unwrap().pop();

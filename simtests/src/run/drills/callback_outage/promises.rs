@@ -142,7 +142,10 @@ impl Promises {
 
 /// Whether a node is unready only for the sake of the children that move to it.
 fn lacks_proof(hub: &Hub) -> bool {
-    matches!(hub.readiness(), Err(NotReady::TryingStates | NotReady::CannotStart | NotReady::UndecodableStates))
+    matches!(
+        hub.readiness(),
+        Err(NotReady::TryingStates | NotReady::CannotStart | NotReady::CannotServe | NotReady::UndecodableStates)
+    )
 }
 
 impl Run {
