@@ -143,7 +143,7 @@ impl Hub {
         if is_promoted || self.site.config().redundancy.signals(row.role) {
             emit_role(step, &self.site.registry, &key, &row);
         }
-        self.trials.instance_serves(step.now, &key, sequence);
+        self.trials.instance_serves(step.now, &self.site, &key, sequence);
         self.child_is_up(step, &key, &row);
 
         if self.site.supervisor.is_restart(&key) {

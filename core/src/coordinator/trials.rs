@@ -58,7 +58,7 @@ impl Hub {
 
     pub(super) fn mark_slow_successors(&mut self, step: &Step<'_>) {
         for _ in 0..self.site.config().children_per_slice() {
-            let Some(key) = self.trials.next_slow_successor(step.now) else { return };
+            let Some(key) = self.trials.next_slow_successor(step.now, &self.site) else { return };
             // The home would otherwise take the refusal of the kind for a refusal of this child too.
             self.publish_row_if_unpublished(&key);
         }

@@ -56,6 +56,12 @@ impl AllRefusals {
         self.of(site, node)?.of_kind(kind)
     }
 
+    fn of_peers<'a>(&'a self, site: &'a Site, kind: &'a Kind) -> impl Iterator<Item = &'a Refusal> {
+        self.troubled_peers
+            .iter()
+            .filter_map(move |node| self.of_kind(site, node, kind))
+    }
+
     pub(super) fn lacks(&self, site: &Site, node: &NodeId, kind: &Kind) -> bool {
         self.of(site, node).is_some_and(|refusals| refusals.lacks(kind))
     }
@@ -197,6 +203,19 @@ impl Placement {
         let is_older = |(node, seat): (&NodeId, &ViewMember)| (seat.attributes.seniority, node) < own_rank;
         // A new member is not ready before its view is complete.
         joined_peers(site).any(is_older) || site.view.is_complete() && self.has_untroubled_peer(site)
+    }
+
+    /// Whether the trials of another member have failed or hang on children of this kind.
+    pub(crate) fn has_peer_that_fails_on(&self, site: &Site, kind: &Kind) -> bool {
+        let mut refusals = self.refusals.of_peers(site, kind);
+        refusals.any(|refusal| refusal.is_whole || !refusal.children.is_empty())
+    }
+
+    /// Whether the child has failed on another member: in a move there, or with its state that waits there.
+    pub(crate) fn has_failed_on_peer(&self, site: &Site, kind: &Kind, key: &Key) -> bool {
+        let last = site.supervisor.last_failure(key);
+        last.is_some_and(|(node, _)| *node != site.me.node)
+            || self.refusals.of_peers(site, kind).any(|refusal| refusal.names(&key.id))
     }
 
     pub(crate) fn has_troubled_peer(&self) -> bool {

@@ -165,7 +165,9 @@ impl Trials {
     }
 
     /// Handles a local instance that serves, and passes its trial if it has one.
-    pub(crate) fn instance_serves(&mut self, now: Time, key: &Key, sequence: u64) {
+    pub(crate) fn instance_serves(&mut self, now: Time, site: &Site, key: &Key, sequence: u64) {
+        self.probation.record_service(site, key);
+
         let successor = self.successors.remove(sequence);
         let has_passed_trial = successor.is_some();
         let moved = successor.filter(|it| it.origin == Origin::OtherNode);
@@ -197,8 +199,9 @@ impl Trials {
         };
         let Some(start) = site.registry.winner(&successor.key) else { return false };
 
+        let blame = self.probation.first_blame(now, site, &successor.kind);
         let has_room = self.troubles.values().map(Trouble::failure_count).sum::<usize>() < MAX_FAILURES;
-        let trouble = self.troubles.entry(successor.kind).or_insert_with(|| Trouble::new(now));
+        let trouble = self.troubles.entry(successor.kind).or_insert_with(|| Trouble::new(now, blame));
         trouble.record_failure(now, successor.key, start.dot, at, reason, has_room);
         self.is_review_due = true;
         true
@@ -218,10 +221,14 @@ impl Trials {
 
     /// Marks the next successor whose callback has become slow, and returns its child. More children of its kind could
     /// hang in the same way, so they wait until one serves.
-    pub(crate) fn next_slow_successor(&mut self, now: Time) -> Option<Key> {
+    pub(crate) fn next_slow_successor(&mut self, now: Time, site: &Site) -> Option<Key> {
         let successor = self.successors.next_slow(now)?;
         if successor.origin == Origin::OtherNode {
-            let trouble = self.troubles.entry(successor.kind.clone()).or_insert_with(|| Trouble::new(now));
+            let blame = self.probation.first_blame(now, site, &successor.kind);
+            let trouble = self
+                .troubles
+                .entry(successor.kind.clone())
+                .or_insert_with(|| Trouble::new(now, blame));
             trouble.record_slowness(now, &successor.key);
             self.is_review_due = true;
         }
@@ -244,7 +251,11 @@ impl Trials {
 
         let has_begun = self.probation.begin_if(now, is_ready);
         let must_warn = self.probation.must_warn(facts.placement);
-        let is_due = has_begun || has_new_view || must_warn || self.deadline().is_some_and(|at| at <= now);
+        let is_outage = |(kind, trouble): (&Kind, &Trouble)| {
+            trouble.may_be_outage() && facts.placement.has_peer_that_fails_on(site, kind)
+        };
+        let has_news = has_begun || has_new_view || must_warn || self.troubles.iter().any(is_outage);
+        let is_due = has_news || self.deadline().is_some_and(|at| at <= now);
         let refusals = is_due.then(|| self.judge(facts, has_new_view));
 
         // The warning of the first stage must not outlast that stage.
@@ -260,7 +271,7 @@ impl Trials {
             trouble.review(facts, &self.successors, kind, has_new_view);
         }
         self.troubles.retain(|kind, trouble| {
-            trouble.failure_count() > 0 || self.successors.slow_children(kind).next().is_some()
+            trouble.is_closed() || trouble.failure_count() > 0 || self.successors.slow_children(kind).next().is_some()
         });
 
         let is_judged = |kind: &Kind| !accepts_loss(&facts.site.attributes, kind) && !self.stored_kinds.contains(kind);

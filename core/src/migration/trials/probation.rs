@@ -1,7 +1,8 @@
 //! A new node is ready by proof: a child of each kind that has begun to move here must serve here. So a rollout that
 //! follows readiness halts at a bad release.
 //!
-//! The probation ends after a minute of readiness. A later failure is an outage, which readiness would only spread.
+//! The probation ends after a minute of readiness. A later failure is an outage, which readiness would only spread. So
+//! is an earlier failure that other nodes share, on a node that already serves the kind.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -9,7 +10,7 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use super::successors::Successors;
-use super::trouble::{FAILURES_OF_A_KIND, Trouble, has_ceased_to_serve};
+use super::trouble::{Blame, FAILURES_OF_A_KIND, Trouble, has_ceased_to_serve};
 use super::{Facts, RefusedState};
 use crate::id::Kind;
 use crate::membership::peers::readiness::NotReady;
@@ -23,6 +24,8 @@ use crate::wire::protocol::{Refusal, RowState};
 const MAX_WAIT: Duration = Duration::from_secs(3);
 /// How many children of each kind the node follows.
 const SAMPLE_SIZE: usize = 16;
+/// How long a node that already serves a kind waits for other members to report the same trouble.
+const TIME_TO_SHARE: Duration = Duration::from_secs(1);
 /// The unbroken readiness that ends the probation.
 const PROBATION: Duration = Duration::from_secs(60);
 
@@ -31,6 +34,8 @@ pub(super) struct Probation {
     stage: Stage,
     /// The kinds of which a moved child has served here.
     proven: BTreeSet<Kind>,
+    /// The kinds of which any child has served here, each with the serial number of the view at the first time.
+    served_since: BTreeMap<Kind, u64>,
     /// The kinds of which a slow callback has succeeded here. Any other kind's slow callbacks may hang.
     proven_slow: BTreeSet<Kind>,
     /// Some of the children that are due here, and whose arguments this node cannot read. They never begin to move.
@@ -126,6 +131,28 @@ impl Probation {
             _ => false,
         };
         is_awaited || self.unreadable.values().any(|children| children.contains_key(key))
+    }
+
+    /// Notes that a child serves here, with or without a trial.
+    pub(super) fn record_service(&mut self, site: &Site, key: &Key) {
+        if !self.is_over()
+            && let Some(start) = site.registry.winner(key)
+            && !self.served_since.contains_key(&start.spec.kind)
+        {
+            self.served_since.insert(start.spec.kind.clone(), site.view.serial());
+        }
+    }
+
+    /// The blame for a trouble that begins now. The view that brings a node its first children brings their trials too.
+    /// Service in that view excuses nothing, or two nodes of a bad release would excuse each other.
+    pub(super) fn first_blame(&self, now: Time, site: &Site, kind: &Kind) -> Blame {
+        let is_young = matches!(self.stage, Stage::Young { .. });
+        let has_served = self.served_since.get(kind).is_some_and(|since| *since < site.view.serial());
+        if is_young && has_served {
+            Blame::Pending { until: now + TIME_TO_SHARE }
+        } else {
+            Blame::OnRelease
+        }
     }
 
     /// Returns whether this is the kind's first proof.
@@ -241,12 +268,11 @@ impl Probation {
 
         let troubles = evidence.troubles.iter().filter(|(kind, _)| (evidence.is_judged)(kind));
         let mut troubles = troubles.filter(|(kind, trouble)| {
-            is_enough(kind, trouble.failure_count() + self.hanging_count(evidence.successors, kind, trouble))
+            let failures = trouble.own_failure_count() + self.hanging_count(evidence.successors, kind, trouble);
+            !trouble.is_excused() && is_enough(kind, failures)
         });
         if let Some((kind, trouble)) = troubles.next() {
-            // Trouble without a failure is a slow successor, which may yet serve.
-            let why = trouble.example(kind).map_or(NotReady::TryingStates, |example| example.verdict);
-            return Some((kind.clone(), why));
+            return Some((kind.clone(), trouble.verdict()));
         }
 
         let (kind, _) = self

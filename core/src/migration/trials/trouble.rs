@@ -9,6 +9,8 @@
 //!
 //! Meanwhile one child at a time tries again. The first is an untried child, which tells a bad state from a bad node.
 //! After that the failed children take turns, so that the others stay untouched.
+//!
+//! The end of the failed children proves nothing. So the kind stays refused until a child serves, or none is due.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -40,6 +42,11 @@ pub(super) struct Trouble {
     gate: Gate,
     /// The latest error.
     reason: SmolStr,
+    /// The callback of the latest failure. `None` while successors are only slow.
+    failed_in: Option<FailedIn>,
+    blame: Blame,
+    /// Whether the last review has found no failed child, and no child on trial.
+    was_vacant: bool,
     /// The failed children that are still due here.
     failures: BTreeMap<Key, Failure>,
     /// The failures whose children have changed since the last review.
@@ -50,6 +57,19 @@ pub(super) struct Trouble {
     last_tried: Option<Key>,
     /// Where the next search for an untried child begins.
     search_from: RangeStart,
+}
+
+/// Whether the trouble speaks against this node's readiness.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Blame {
+    /// The kind is new to this node, so the node's release may be the cause.
+    OnRelease,
+    /// The node served the kind before, and waits for the reports of the other members.
+    Pending { until: Time },
+    /// The node served the kind before, but no other member fails on it.
+    OnNode,
+    /// The node served the kind before, and another member fails on it too.
+    OnOutage,
 }
 
 /// Whether the children that have not failed may come.
@@ -82,6 +102,8 @@ struct Failure {
     start: Dot,
     at: FailedIn,
     reason: SmolStr,
+    /// Whether the child has failed on another node too.
+    is_shared: bool,
 }
 
 /// The callback in which a successor has failed. Operators are shown a failure of the last variant that has one.
@@ -120,10 +142,13 @@ enum Search {
 }
 
 impl Trouble {
-    pub(super) fn new(now: Time) -> Self {
+    pub(super) fn new(now: Time, blame: Blame) -> Self {
         Self {
             gate: Gate::Open,
             reason: SmolStr::default(),
+            failed_in: None,
+            blame,
+            was_vacant: false,
             failures: BTreeMap::new(),
             changed: BTreeSet::new(),
             retry: Retry::Paused { until: now + MIN_PAUSE },
@@ -143,6 +168,27 @@ impl Trouble {
 
     pub(super) fn is_closed(&self) -> bool {
         self.gate != Gate::Open
+    }
+
+    pub(super) fn is_excused(&self) -> bool {
+        matches!(self.blame, Blame::Pending { .. } | Blame::OnOutage)
+    }
+
+    /// Whether another member's failures would change the blame.
+    pub(super) fn may_be_outage(&self) -> bool {
+        matches!(self.blame, Blame::Pending { .. } | Blame::OnNode)
+    }
+
+    /// The number of children that have failed on this node alone.
+    pub(super) fn own_failure_count(&self) -> usize {
+        self.failures.values().filter(|failure| !failure.is_shared).count()
+    }
+
+    /// The readiness of a new node with this trouble.
+    pub(super) fn verdict(&self) -> NotReady {
+        let at = self.failures.values().map(|failure| failure.at).max();
+        // Trouble without a failure is a slow successor, which may yet serve.
+        at.or(self.failed_in).map_or(NotReady::TryingStates, FailedIn::verdict)
     }
 
     /// The failure to show to operators.
@@ -176,10 +222,14 @@ impl Trouble {
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        match self.retry {
-            _ if !self.changed.is_empty() => Some(Time::ZERO),
-            Retry::Searching => Some(Time::ZERO),
-            Retry::Paused { until: at } | Retry::Open { review_at: at, .. } => Some(at),
+        let at = match self.retry {
+            _ if !self.changed.is_empty() => Time::ZERO,
+            Retry::Searching => Time::ZERO,
+            Retry::Paused { until: at } | Retry::Open { review_at: at, .. } => at,
+        };
+        match self.blame {
+            Blame::Pending { until } => Some(until.min(at)),
+            Blame::OnRelease | Blame::OnNode | Blame::OnOutage => Some(at),
         }
     }
 
@@ -201,6 +251,7 @@ impl Trouble {
         has_room: bool,
     ) {
         self.reason = reason.clone();
+        self.failed_in = Some(at);
         let is_known = self.has_failed(&key);
         // A known bad state must not close the gate again with each of its tries.
         if !is_known {
@@ -217,7 +268,8 @@ impl Trouble {
 
         // The failures of other kinds must not hide those that decide on this kind.
         if is_known || has_room || self.failures.len() < FAILURES_OF_A_KIND {
-            self.failures.insert(key, Failure { start, at, reason });
+            let is_shared = self.failures.get(&key).is_some_and(|failure| failure.is_shared);
+            self.failures.insert(key, Failure { start, at, reason, is_shared });
         } else {
             self.gate = Gate::Overflowed;
         }
@@ -225,6 +277,7 @@ impl Trouble {
 
     pub(super) fn record_slowness(&mut self, now: Time, key: &Key) {
         if self.failures.is_empty() {
+            self.failed_in = None;
             self.reason = format_smolstr!("a callback of `{}` has taken over {SLOW_CALLBACK:?}", key.id);
         }
         if !self.has_failed(key) {
@@ -249,7 +302,7 @@ impl Trouble {
             // The others have probably failed for the same cause. A child that fails again returns to the list.
             self.failures.clear();
             self.gate = Gate::Open;
-        } else if matches!(self.gate, Gate::NewlyClosed | Gate::Closed) {
+        } else if matches!(self.gate, Gate::NewlyClosed | Gate::Closed) || self.failures.is_empty() {
             self.gate = Gate::Open;
             self.retry_by(now);
         }
@@ -278,7 +331,40 @@ impl Trouble {
         }
 
         self.forget_failures(facts);
+        self.review_blame(facts, kind);
+        self.review_vacancy(facts.now, successors, kind);
         self.advance_retry(facts, successors, kind);
+    }
+
+    /// An excuse lasts, because the other members may recover a little earlier than this node.
+    fn review_blame(&mut self, Facts { now, site, placement, .. }: Facts<'_>, kind: &Kind) {
+        if self.may_be_outage() && placement.has_peer_that_fails_on(site, kind) {
+            self.blame = Blame::OnOutage;
+        } else if matches!(self.blame, Blame::Pending { until } if until <= now) {
+            self.blame = Blame::OnNode;
+        }
+
+        // Further failures of this node alone would not change its readiness.
+        let mut own_count = 0;
+        for (key, failure) in self.failures.iter_mut().filter(|(_, failure)| !failure.is_shared) {
+            failure.is_shared = placement.has_failed_on_peer(site, kind, key);
+            own_count += usize::from(!failure.is_shared);
+            if own_count == FAILURES_OF_A_KIND {
+                break;
+            }
+        }
+    }
+
+    /// Ends the pause when the last failed or arriving child has gone: another child must show how the kind fares.
+    fn review_vacancy(&mut self, now: Time, successors: &Successors, kind: &Kind) {
+        let is_vacant = self.failures.is_empty() && !successors.arriving_kinds().any(|its| its == kind);
+        if is_vacant
+            && !self.was_vacant
+            && let Retry::Paused { until } = &mut self.retry
+        {
+            *until = now;
+        }
+        self.was_vacant = is_vacant;
     }
 
     /// Reviews a slice of the changed failures, and forgets those whose children will not come here anyway.
@@ -326,12 +412,23 @@ impl Trouble {
                 return;
             }
             Search::Found(key) => Some(key),
+            Search::Exhausted if self.was_vacant && facts.site.view.is_complete() => return self.end_search(),
             Search::Exhausted => self.next_failed_child(facts),
         };
 
         let Some(key) = next else { return self.back_off(now) };
         self.last_tried = Some(key.clone());
         self.retry = Retry::Open { key, review_at: now + RETRY_TIMEOUT };
+    }
+
+    /// Opens the gate if a search of the whole registry has found no child that is due.
+    fn end_search(&mut self) {
+        let was_partial = self.last_tried.take().is_some();
+        if was_partial {
+            self.retry = Retry::Searching;
+        } else {
+            self.gate = Gate::Open;
+        }
     }
 
     fn back_off(&mut self, now: Time) {

@@ -1,4 +1,4 @@
-//! Recent failure reasons of children. They are kept only for operators, and affect no decision.
+//! Recent failure reasons of children. They are kept for operators, and as hints for a node's trials.
 
 use alloc::collections::BTreeMap;
 

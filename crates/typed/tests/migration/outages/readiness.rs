@@ -5,7 +5,7 @@ use process_hub_typed::{HookHandler, NotReady};
 use tokio::time::{Instant, timeout};
 
 use super::Callback::{Accept, Begin, Prepare, Start};
-use super::Mishap::{Fails, Hangs, Panics, Takes};
+use super::Mishap::{Fails, FailsAfter, Hangs, Panics, Takes};
 use super::*;
 
 async fn is_never_ready(hub: &Hub, span: Duration) -> bool {
@@ -294,4 +294,66 @@ async fn unreadable_arguments_leave_no_pin() {
         cluster.assert_no_trace().await;
         assert_eq!(cluster.lost_rooms().await, 0);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_end_of_the_failed_children_proves_nothing() {
+    let config = HubConfig { migration: hot(), concurrent_moves: 2, ..config() };
+    let mut cluster = Cluster::with(config, &["n1"], 60).await;
+    cluster.inject(fault(Begin, FailsAfter(seconds(3))).on("n2"));
+    let bad = cluster.join("n2").await;
+
+    for _ in 0..3 {
+        assert!(is_never_ready(&bad, seconds(20)).await);
+        let failed: std::collections::BTreeSet<String> = cluster.take_diary(Begin, "n2").into_iter().collect();
+        let stop = cluster.any_hub().stop_children(failed.iter().map(|room| id(room)));
+        let (stopped, stays_unready) = tokio::join!(stop, is_never_ready(&bad, seconds(5)));
+        assert!(stopped.is_ok() && stays_unready);
+    }
+
+    cluster.heal();
+    assert!(!is_never_ready(&bad, MINUTE).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_serve_a_kind_stay_ready_in_an_outage_that_they_share() {
+    for swap in [hot(), cold()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1", "n2", "n3", "n4", "n5"], 60).await;
+        cluster.inject(fault(Begin, Fails));
+        cluster.heal_after(seconds(4));
+
+        let watches = ["n1", "n2", "n3", "n4"].map(|name| {
+            let hub = cluster.hub(name).clone();
+            tokio::spawn(async move { timeout(seconds(40), hub.readiness_when(|now| now.is_err())).await.is_err() })
+        });
+        cluster.leave("n5", seconds(15)).await;
+        for watch in watches {
+            assert!(watch.await.unwrap(), "{swap:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_that_fail_on_every_node_keep_no_node_unready() {
+    for swap in [hot(), cold()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1", "n2"], 40).await;
+        let rooms = cluster.hub("n2").children().local().running();
+        cluster.leave("n2", seconds(15)).await;
+
+        cluster.inject(fault(Begin, Fails).of(rooms[0].0.as_str()).of(rooms[1].0.as_str()));
+        let restarted = cluster.join("n2").await;
+        sleep(seconds(10)).await;
+        assert!(cluster.has_finding("n2", "cannot_serve") && !cluster.has_finding("n2", "undecodable_states"));
+        assert_eq!(restarted.readiness(), Ok(()), "{swap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_nodes_of_a_bad_release_do_not_excuse_each_other() {
+    let mut cluster = Cluster::new(cold(), &["n1"], 30).await;
+    cluster.inject(fault(Accept, Fails).on("n2").on("n3"));
+    let bad = [cluster.join("n2").await, cluster.join("n3").await];
+
+    sleep(seconds(20)).await;
+    assert_eq!(bad.map(|hub| hub.readiness()), [Err(NotReady::UndecodableStates); 2]);
 }
