@@ -55,6 +55,8 @@ pub struct Grant {
 pub(super) struct Policy {
     /// The new copy is up before the old one ends.
     pub(super) is_hot_swap: bool,
+    /// The last serving replica ends only once a new one serves, under cold swap too. False while its node leaves.
+    pub(super) keeps_last_replica: bool,
     /// The state moves with the child, which has one copy.
     pub(super) hands_over: bool,
     /// The state of a surplus copy is merged into the copy that stays.
@@ -142,7 +144,9 @@ impl<'a> Planner<'a> {
         } else {
             self.misplaced_stop_reason()
         };
-        self.end(serving.into_iter().skip(placed + replaced), why);
+        // A single copy must make room for its successor, but a replica leaves room for the others.
+        let staying = (placed + replaced).max(usize::from(self.policy.keeps_last_replica && wanted > 1));
+        self.end(serving.into_iter().skip(staying), why);
         self.end(self.misplaced(Starting), self.misplaced_stop_reason());
 
         let taken = match (self.policy.autonomous, self.policy.leased) {

@@ -96,10 +96,13 @@ impl Site {
         collect_few(visible.map(claim))
     }
 
-    fn policy(&self, record: &Record) -> Policy {
+    fn policy(&self, record: &Record, claims: &[Claim<'_>]) -> Policy {
         let way = self.move_settings_of(|| Some(record));
+        let must_end = |claim: &Claim<'_>| claim.is_current_in(RowState::Running) && self.view.is_leaving(claim.node);
+        let waits_for_grants = self.config().migration != Migration::Autonomous;
         Policy {
             is_hot_swap: way.is_hot,
+            keeps_last_replica: waits_for_grants && self.view.wanted_copy_count() > 1 && !claims.iter().any(must_end),
             hands_over: way.hands_over,
             merges_surplus_state: self.config().partition == Partition::Divergence,
             one_active: self.config().redundancy.model() == Model::ActivePassive,
@@ -225,7 +228,7 @@ impl Placement {
             targets.extend(self.keeper_as_target(site, key, &subject, &claims));
         }
 
-        let policy = site.policy(record);
+        let policy = site.policy(record, &claims);
         let grants = decide_wrongly(site.config(), &claims, &wanted, policy)
             .or_else(|| self.deposit_grants(site, key, &claims, &wanted, &targets, policy))
             .unwrap_or_else(|| decide(&claims, &targets, policy));

@@ -14,6 +14,7 @@ use crate::placement::targets::{TargetInputs, targets};
 use crate::wire::protocol::{Attributes, Phase};
 
 const COLD: Policy = Policy {
+    keeps_last_replica: false,
     is_hot_swap: false,
     hands_over: false,
     merges_surplus_state: true,

@@ -235,3 +235,24 @@ async fn a_try_keeps_its_turn_while_it_accepts_its_state() {
     sleep(seconds(7)).await;
     assert_eq!(cluster.take_diary(Start, "n2").len(), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn joins_in_an_outage_leave_each_child_a_replica() {
+    let mut config = HubConfig { migration: Migration::cold_swap().without_handover(), ..config() };
+    config.set("redundancy", "replication:2:active-passive").unwrap();
+    let mut cluster = Cluster::with(config, &["n1", "n2"], 60).await;
+
+    cluster.inject(fault(Start, Fails));
+    for name in ["n3", "n4"] {
+        cluster.join(name).await;
+        sleep(seconds(10)).await;
+    }
+    for number in 0..60 {
+        cluster.room(&format!("room{number}")).call(0).await.unwrap();
+    }
+
+    cluster.heal();
+    sleep(seconds(20)).await;
+    let copies: usize = cluster.nodes.keys().map(|name| cluster.running_on(name)).sum();
+    assert_eq!(copies, 120);
+}
