@@ -37,10 +37,21 @@ impl Hub {
     }
 
     pub(crate) fn note_loss(&mut self, id: ChildId, loss: Loss) {
+        // The next instance repeats the work of a successor that never served.
+        let is_work = matches!(loss, Loss::Running | Loss::Callbacks(_) | Loss::Tasks(_));
+        if is_work && self.has_unserved_successor(&Key::new(&id)) {
+            return;
+        }
+
         if let Some(losses) = &mut self.losses {
             let kind = self.site.registry.winner(&Key::new(&id)).map(|start| start.spec.kind.clone());
             losses.push(Lost { id, kind, loss });
         }
+    }
+
+    fn has_unserved_successor(&self, key: &Key) -> bool {
+        let Some(row) = self.site.registry.own_row(key) else { return false };
+        self.trials.is_on_trial(row.sequence) || self.migrations.is_standby(row.sequence)
     }
 
     /// Takes the losses that the parts have found in this step.

@@ -96,3 +96,21 @@ async fn a_start_can_await_the_readiness_of_its_own_node() {
             .unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_rollback_of_a_release_that_hangs_is_a_clean_leave() {
+    for swap in [hot(), cold()] {
+        for callback in [Start, Begin] {
+            let mut cluster = Cluster::new(swap.clone(), &["n1"], 12).await;
+            cluster.inject(fault(callback, Mishap::Hangs).on("n2"));
+            cluster.join("n2").await;
+            sleep(seconds(10)).await;
+
+            let (bad, _) = cluster.nodes.remove("n2").unwrap();
+            bad.leave(seconds(15)).await.unwrap();
+            let account = bad.leave_account().unwrap();
+            assert!(account.is_empty(), "{swap:?} {callback:?}: {account}");
+            assert_eq!(cluster.lost_rooms().await, 0);
+        }
+    }
+}
