@@ -143,6 +143,7 @@ impl Hub {
         if is_promoted || self.site.config().redundancy.signals(row.role) {
             emit_role(step, &self.site.registry, &key, &row);
         }
+        self.site.supervisor.restart_succeeded(&key);
         self.trials.instance_serves(step.now, &self.site, &key, sequence);
         self.child_is_up(step, &key, &row);
 

@@ -159,7 +159,10 @@ impl Hub {
             HubInput::Request { id, request } => self.handle_request(step, id, request),
             HubInput::Child { sequence, event } => self.handle_child_event(step, sequence, event),
             HubInput::Load(sample) => self.placement.broadcast_load(step, &self.site, sample),
-            HubInput::Leave => self.update_membership(step, Membership::leave),
+            HubInput::Leave => {
+                self.end_move_backoffs(step.now);
+                self.update_membership(step, Membership::leave);
+            }
             HubInput::WishToLeave(ticket) => self.site.membership.wish_to_leave(step, ticket),
             HubInput::Close => self.close(step),
             HubInput::Congested(member) => self.link_congested(&member),

@@ -244,7 +244,7 @@ impl Hub {
         self.migrations.end_freeze(step, self.site.config(), sequence);
         self.migrations.end_source(sequence);
 
-        if self.migrations.had_long_freeze(sequence) {
+        if self.migrations.has_grown_backoff(sequence) {
             // Cancel the back-off that followed a failed move: it applied only to this copy.
             self.site.supervisor.cancel_backoff(&key);
         }

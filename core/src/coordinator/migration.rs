@@ -14,6 +14,8 @@ use crate::registry::Key;
 use crate::site::supervision::announce_started;
 use crate::steering::SteerError;
 use crate::step::Step;
+use crate::time::Time;
+use crate::util::backoff::with_jitter;
 use crate::wire::protocol::{Act, HubMessage, RowState};
 
 impl Hub {
@@ -45,11 +47,8 @@ impl Hub {
             HandoverAction::Thaw => self.thaw(step, key, sequence),
             HandoverAction::Retry(wait) => {
                 // A longer pause could outlast a leave.
-                let wait = if self.migrations.is_leaving() {
-                    wait.min(RETRY_BACKOFF)
-                } else {
-                    wait
-                };
+                let grows = wait > RETRY_BACKOFF && !self.migrations.is_leaving();
+                let wait = if grows { with_jitter(wait, key.hash) } else { RETRY_BACKOFF };
                 self.site.supervisor.back_off(key, step.now + wait);
                 if !sabotaged!(self, StayFrozen) {
                     self.thaw(step, key, sequence);
@@ -69,6 +68,17 @@ impl Hub {
                 let (to, message) = *answer;
                 self.abort_standby(step, key, sequence);
                 step.send(&to, message);
+            }
+        }
+    }
+
+    /// Ends the pauses that have grown before this node's leave, since they could outlast that leave.
+    pub(super) fn end_move_backoffs(&mut self, now: Time) {
+        for sequence in self.migrations.reset_backoffs() {
+            let Some(key) = self.site.supervisor.key_of(sequence) else { continue };
+            if self.site.supervisor.is_backing_off(&key) {
+                self.site.supervisor.cancel_backoff(&key);
+                self.site.supervisor.back_off(&key, now);
             }
         }
     }

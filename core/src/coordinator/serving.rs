@@ -137,6 +137,7 @@ impl Hub {
 
         let Some(row) = self.publish_row(key) else { return };
         emit_serve(step, &self.site.registry, key);
+        self.site.supervisor.restart_succeeded(key);
         self.trials.instance_serves(step.now, &self.site, key, sequence);
         self.child_is_up(step, key, &row);
         step.queue_reconcile(key);

@@ -34,6 +34,7 @@ use crate::driver::StopReason;
 use crate::hashing::stable_hash;
 use crate::id::{Member, NodeId, Token};
 use crate::registry::Key;
+use crate::util::backoff::Backoff;
 use crate::wire::protocol::HubMessage;
 
 use crate::time::{Time, earlier};
@@ -51,6 +52,7 @@ use wait_queue::WaitQueue;
 pub use waiting::WaitingState;
 
 pub(crate) const RETRY_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_RETRY_BACKOFF: Duration = Duration::from_secs(32);
 
 /// How long a transfer may make no progress before the source retransmits.
 pub(crate) const RESEND_INTERVAL: Duration = Duration::from_millis(500);
@@ -209,8 +211,8 @@ pub(crate) struct Migrations {
     /// The local copies that have aborted a standby only for its old token. Their back-off times the repetition of
     /// `Abort`, and does not delay the next standby.
     replacing_stale_standby: BTreeSet<u64>,
-    /// For each local copy, how many moves failed after a long freeze.
-    long_freeze_counts: BTreeMap<u64, u32>,
+    /// For each local copy, the moves that have failed in their snapshots, or after a long freeze.
+    move_backoffs: BTreeMap<u64, Backoff>,
     /// For each local copy, the states that it was given, with the results.
     received_states: BTreeMap<u64, Vec<ReceivedState>>,
     /// For each local copy, the offers that arrived during another merge, the newest last.
@@ -355,7 +357,7 @@ impl Migrations {
         self.free_start_slot(sequence);
         self.abandoned_standbys.remove(&sequence);
         self.replacing_stale_standby.remove(&sequence);
-        self.long_freeze_counts.remove(&sequence);
+        self.move_backoffs.remove(&sequence);
         self.received_states.remove(&sequence);
         self.queued_offers.remove(&sequence);
         self.included_states.remove(&sequence);
@@ -374,18 +376,22 @@ impl Migrations {
         }
     }
 
-    /// Counts a move that failed after a long freeze. Returns the back-off, which doubles up to 32 s.
-    fn count_long_freeze(&mut self, sequence: u64) -> Duration {
+    /// Counts a move that has failed in its snapshot, or after a long freeze. Returns the back-off, which doubles.
+    fn count_costly_abort(&mut self, sequence: u64) -> Duration {
         self.replacing_stale_standby.remove(&sequence);
-        let times = self.long_freeze_counts.entry(sequence).or_default();
-        let wait = RETRY_BACKOFF * (1 << *times);
-        *times = (*times + 1).min(5);
-        wait
+        self.move_backoffs
+            .entry(sequence)
+            .or_default()
+            .next(RETRY_BACKOFF, MAX_RETRY_BACKOFF)
     }
 
-    /// Whether a move of this copy has failed after a long freeze.
-    pub(crate) fn had_long_freeze(&self, sequence: u64) -> bool {
-        self.long_freeze_counts.contains_key(&sequence)
+    pub(crate) fn has_grown_backoff(&self, sequence: u64) -> bool {
+        self.move_backoffs.contains_key(&sequence)
+    }
+
+    /// Resets all back-offs that have grown, and returns their copies.
+    pub(crate) fn reset_backoffs(&mut self) -> impl Iterator<Item = u64> + use<> {
+        core::mem::take(&mut self.move_backoffs).into_keys()
     }
 
     fn is_abandoned(&self, sequence: u64, target: &InstanceRef) -> bool {

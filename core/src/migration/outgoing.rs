@@ -507,9 +507,14 @@ impl Migrations {
             return Some(HandoverAction::Stop(StopReason::Superseded));
         }
 
-        // After a long freeze the back-off grows, so that the copy is not frozen most of the time.
-        let was_long = source.frozen_since + RETRY_BACKOFF <= now;
-        let back_off = if was_long { self.count_long_freeze(sequence) } else { RETRY_BACKOFF };
+        // After a long freeze the back-off grows, so that the copy is not frozen most of the time. So it does after a
+        // failed snapshot. A successor that fails has a back-off on its own node.
+        let is_costly = source.frozen_since + RETRY_BACKOFF <= now || source.state().is_none();
+        let back_off = if is_costly {
+            self.count_costly_abort(sequence)
+        } else {
+            RETRY_BACKOFF
+        };
         Some(HandoverAction::Retry(back_off))
     }
 

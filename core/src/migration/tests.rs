@@ -482,15 +482,15 @@ fn handover_history_lasts_until_the_copy_ends() {
 }
 
 #[test]
-fn back_off_doubles_after_long_freezes() {
+fn back_off_doubles_after_costly_aborts() {
     let mut moves = Migrations::default();
-    assert!(!moves.had_long_freeze(1));
-    assert_eq!([1, 2, 4, 8, 16, 32, 32].map(Duration::from_secs), [(); 7].map(|()| moves.count_long_freeze(1)));
-    assert!(moves.had_long_freeze(1) && !moves.had_long_freeze(2));
+    assert!(!moves.has_grown_backoff(1));
+    assert_eq!([1, 2, 4, 8, 16, 32, 32].map(Duration::from_secs), [(); 7].map(|()| moves.count_costly_abort(1)));
+    assert!(moves.has_grown_backoff(1) && !moves.has_grown_backoff(2));
 
     moves.forget_instance(1);
-    assert!(!moves.had_long_freeze(1));
-    assert_eq!(moves.count_long_freeze(1), RETRY_BACKOFF);
+    assert!(!moves.has_grown_backoff(1));
+    assert_eq!(moves.count_costly_abort(1), RETRY_BACKOFF);
 }
 
 #[test]

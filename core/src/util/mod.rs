@@ -6,6 +6,7 @@ pub(crate) mod invariant;
 #[macro_use]
 pub(crate) mod rare;
 
+pub(crate) mod backoff;
 pub mod causes;
 pub mod content;
 pub(crate) mod few;

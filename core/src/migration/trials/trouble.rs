@@ -26,11 +26,13 @@ use crate::membership::peers::readiness::NotReady;
 use crate::registry::{Dot, Key, RangeStart, Record, Row};
 use crate::site::Site;
 use crate::time::Time;
+use crate::util::backoff::Backoff;
 use crate::wire::protocol::{Refusal, RowState};
 
 /// The pause before the next try. It doubles with each failed try.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
+const TRIES_BEFORE_MAX_PAUSE: u32 = 7;
 /// How long a try waits for its child to begin moving. The child may defer its move.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -52,7 +54,7 @@ pub(super) struct Trouble {
     /// The failures whose children have changed since the last review.
     changed: BTreeSet<Key>,
     retry: Retry,
-    pause: Duration,
+    backoff: Backoff,
     /// The child of the last try.
     last_tried: Option<Key>,
     /// Where the next search for an untried child begins.
@@ -152,7 +154,7 @@ impl Trouble {
             failures: BTreeMap::new(),
             changed: BTreeSet::new(),
             retry: Retry::Paused { until: now + MIN_PAUSE },
-            pause: MIN_PAUSE,
+            backoff: Backoff::default(),
             last_tried: None,
             search_from: RangeStart::Hash(0),
         }
@@ -317,7 +319,7 @@ impl Trouble {
 
     /// Begins the pauses again, and ends the present one at `at` or earlier.
     fn retry_by(&mut self, at: Time) {
-        self.pause = MIN_PAUSE;
+        self.backoff = Backoff::default();
         if let Retry::Paused { until } = &mut self.retry {
             *until = at.min(*until);
         }
@@ -432,8 +434,7 @@ impl Trouble {
     }
 
     fn back_off(&mut self, now: Time) {
-        self.pause = (self.pause * 2).min(MAX_PAUSE);
-        self.retry = Retry::Paused { until: now + self.pause };
+        self.retry = Retry::Paused { until: now + self.backoff.next(2 * MIN_PAUSE, MAX_PAUSE) };
     }
 
     fn wants_untried_child(&self) -> bool {
@@ -491,7 +492,7 @@ impl Trouble {
         let children = later.chain(&self.failures).map(|(key, _)| key);
 
         // A start that hangs on the stand-in must give way in the end.
-        let has_waited = self.pause == MAX_PAUSE;
+        let has_waited = self.backoff.failures() >= TRIES_BEFORE_MAX_PAUSE;
         children
             .filter(|key| site.may_come_here(key))
             .find(|key| has_waited || !placement.moves_to_stand_in(site, key))

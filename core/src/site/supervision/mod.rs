@@ -18,6 +18,7 @@ use crate::driver::StopReason;
 use crate::registry::{Dot, Key};
 use crate::site::supervision::visits::VisitCounter;
 use crate::time::Time;
+use crate::util::backoff::{Backoff, with_jitter};
 pub(crate) use announce::{announce_moves, announce_started, announce_superseded, emit_role, note_moving};
 pub(crate) use exit::{describe_exit, ends_child, is_final_exit};
 pub(crate) use idle::idle_starts_to_remove;
@@ -57,6 +58,8 @@ struct Restarts {
     failed_starts: SmallVec<[Dot; 1]>,
     /// The planned times of recent restarts.
     times: VecDeque<Time>,
+    /// The failures since an instance last came up, however long ago.
+    since_success: Backoff,
 }
 
 /// The instances of this node and the restarts of those that failed.
@@ -229,7 +232,9 @@ impl Supervisor {
         window: Duration,
         backoff: Duration,
     ) -> RestartPlan {
-        let times = &mut self.restarts.entry(key.clone()).or_default().times;
+        let Restarts { times, since_success, .. } = self.restarts.entry(key.clone()).or_default();
+        let failures = since_success.failures();
+        let grown = since_success.next(backoff / 2, window);
         while times.front().is_some_and(|time| now.since(*time) >= window) {
             times.pop_front();
         }
@@ -243,7 +248,10 @@ impl Supervisor {
             }
         } else {
             let doublings = u32::try_from(times.len()).unwrap_or(u32::MAX).min(20);
-            if doublings == 0 {
+            if failures > doublings {
+                // The window has forgotten failures after which no instance has come up.
+                now + with_jitter(grown, key.hash)
+            } else if doublings == 0 {
                 now
             } else {
                 now + (backoff * (1 << (doublings - 1))).min(window)
@@ -259,6 +267,13 @@ impl Supervisor {
         }
 
         RestartPlan { at, is_throttled: intense }
+    }
+
+    /// Notes that an instance serves, so that only the restarts within the window delay the next one.
+    pub(crate) fn restart_succeeded(&mut self, key: &Key) {
+        if let Some(restarts) = self.restarts.get_mut(key) {
+            restarts.since_success = Backoff::default();
+        }
     }
 
     /// Records in the history that a delayed restart began at `now`, so that it counts towards the restart limit from

@@ -1,6 +1,7 @@
 //! Callbacks that fail or hang in a move, on some nodes or on all, for a while or for ever.
 
 mod deposits;
+mod pauses;
 mod readiness;
 mod refusals;
 mod states;
