@@ -142,6 +142,10 @@ impl Hub {
         }
 
         let moves = matches!(act, Some(Act::HandOver(..) | Act::Keep { yields: false } | Act::End(StopReason::Moved)));
+        if moves && mine.state == RowState::Running && self.is_move_refused(step, key, act.as_ref()) {
+            return;
+        }
+
         // Kept casts go only to an active copy, so a passive copy would wait for its own successor.
         let awaits_casts = mine.role == Role::Active && self.calls.delays_move(key);
         if mine.state == RowState::Running

@@ -4,9 +4,11 @@ use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
 use crate::id::ChildId;
+use crate::migration::RETRY_BACKOFF;
 use crate::migration::trials::{Facts, FailedIn};
 use crate::registry::Key;
 use crate::step::{Step, truncate_error};
+use crate::wire::protocol::{Act, Phase};
 
 impl Hub {
     /// Handles the failure of an instance that may be a successor. Call this before the instance's row changes: the
@@ -44,6 +46,23 @@ impl Hub {
         self.site
             .supervisor
             .note_waiting_state(key, &self.site.membership.me.node, reason);
+    }
+
+    /// Whether a serving copy ignores an order to move, because the target has refused the child since. The refusal
+    /// frees the places of the moves that hang, so the orders that waited for a place would stop further children.
+    pub(super) fn is_move_refused(&mut self, step: &Step<'_>, key: &Key, act: Option<&Act>) -> bool {
+        if self.site.phase == Phase::Leaving || self.site.is_autonomous() {
+            return false;
+        }
+        let Some(Act::HandOver(target, _)) = act else { return self.placement.stays_for_refusal(&self.site, key) };
+
+        // A standby keeps its place in spite of the refusal, so the home will not withdraw this order.
+        let must_wait = self.placement.refuses_untried(&self.site, target, key)
+            && self.migrations.commits_to(&self.site, target) >= self.site.config().concurrent_moves as usize;
+        if must_wait && !self.site.supervisor.is_backing_off(key) {
+            self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF);
+        }
+        must_wait
     }
 
     pub(super) fn note_unreadable_spec(&mut self, step: &Step<'_>, id: &ChildId) {

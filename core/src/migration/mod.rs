@@ -34,6 +34,7 @@ use crate::driver::StopReason;
 use crate::hashing::stable_hash;
 use crate::id::{Member, NodeId, Token};
 use crate::registry::Key;
+use crate::site::Site;
 use crate::util::backoff::Backoff;
 use crate::wire::protocol::HubMessage;
 
@@ -293,6 +294,17 @@ impl Migrations {
                 sending.resend_at = now;
             }
         }
+    }
+
+    /// The number of successors on `node` that have been sent `Commit`, and do not serve yet.
+    pub(crate) fn commits_to(&self, site: &Site, node: &NodeId) -> usize {
+        let Some(peer) = site.peers.get(node) else { return 0 };
+        let sources = self
+            .sources
+            .sending_to(&peer.member)
+            .into_iter()
+            .filter_map(|at| self.source(at));
+        sources.filter(|source| source.is_committed() && !source.is_delivered()).count()
     }
 
     /// Called at the end of a step: updates the totals and the deadline index for the source that was changed last.

@@ -59,6 +59,27 @@ impl Placement {
         !site.registry.peer_rows(key).any(serves_there) && !has_failed_there
     }
 
+    /// Whether this node is a target of the child, while an owner refuses the child.
+    pub(crate) fn stays_for_refusal(&self, site: &Site, key: &Key) -> bool {
+        if !self.refusals.has_failures() {
+            return false;
+        }
+        let Some(record) = site.registry.record(key) else { return false };
+        let Some(subject) = record.placement_subject(key) else { return false };
+
+        let claims = site.claims(record);
+        let wanted = self.target_inputs(site, &subject, &claims);
+        wanted.cordoned.iter().any(|owner| self.fitness(site, owner, key).is_refused())
+            && targets(&wanted, &claims).contains(&&site.me.node)
+    }
+
+    /// Whether `node` refuses the child's whole kind, and does not try this child again.
+    pub(crate) fn refuses_untried(&self, site: &Site, node: &NodeId, key: &Key) -> bool {
+        let start = site.registry.winner(key);
+        let refusal = start.and_then(|start| self.refusals.of_kind(site, node, &start.spec.kind));
+        refusal.is_some_and(|refusal| refusal.is_whole && refusal.retried.as_ref() != Some(&key.id))
+    }
+
     /// The node that takes the child in place of an owner that refuses the child for now.
     pub(crate) fn stand_in(&self, site: &Site, key: &Key) -> Option<NodeId> {
         if !self.may_have_stand_ins() {

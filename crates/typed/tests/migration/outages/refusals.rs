@@ -256,3 +256,21 @@ async fn joins_in_an_outage_leave_each_child_a_replica() {
     let copies: usize = cluster.nodes.keys().map(|name| cluster.running_on(name)).sum();
     assert_eq!(copies, 120);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_hang_stops_only_the_moves_that_have_begun_and_one_try() {
+    for swap in [hot(), cold()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1"], 1_200).await;
+        cluster.inject(fault(Begin, Hangs).on("n2"));
+        cluster.join("n2").await;
+
+        sleep(seconds(20)).await;
+        let frozen = cluster.take_diary(Callback::Prepare, "n1").len();
+        assert!((256..=257).contains(&frozen), "{swap:?}: {frozen}");
+
+        cluster.heal();
+        sleep(seconds(10)).await;
+        assert!(cluster.running_on("n2") > 513);
+        assert_eq!(cluster.trace().await, None);
+    }
+}
