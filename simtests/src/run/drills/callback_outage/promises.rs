@@ -471,7 +471,10 @@ impl Run {
         }
 
         let unproven = failed.iter().find(|(kind, _)| !probes.proven.contains(**kind));
-        let (_, ids) = unproven.or_else(|| failed.iter().find(|(_, ids)| ids.len() > 1))?;
+        // A node that serves a kind need not answer for the failures that another node shares.
+        let is_shared = |id: &&ChildId| promises.hosts.iter().any(|it| *it != host && self.world.is_struck(*it, id));
+        let has_own_failures = |ids: &[&ChildId]| ids.len() > 1 && !ids.iter().any(is_shared);
+        let (_, ids) = unproven.or_else(|| failed.iter().find(|(_, ids)| has_own_failures(ids)))?;
 
         // Without a proof the node has no reason to be ready. With one, it must first see that the callbacks hang.
         let lag = READINESS_LAG + if unproven.is_none() && outage.hangs() { SLOW_CALLBACK } else { 0 };
