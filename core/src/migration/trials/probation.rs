@@ -26,6 +26,8 @@ const MAX_WAIT: Duration = Duration::from_secs(3);
 const SAMPLE_SIZE: usize = 16;
 /// How long a node that already serves a kind waits for other members to report the same trouble.
 const TIME_TO_SHARE: Duration = Duration::from_secs(1);
+/// No probe acts on a shorter unreadiness, so that does not break the minute of readiness.
+const MAX_BLIP: Duration = Duration::from_millis(100);
 /// The unbroken readiness that ends the probation.
 const PROBATION: Duration = Duration::from_secs(60);
 
@@ -60,6 +62,8 @@ enum Stage {
     /// Only trouble makes the node unready, so that ordinary moves do not make its probes flicker.
     Young {
         ready_since: Option<Time>,
+        /// The beginning of an unreadiness that may yet turn out to be a blip.
+        unready_since: Option<Time>,
     },
     Over,
 }
@@ -119,7 +123,8 @@ impl Probation {
         match self.stage {
             _ if self.scan_from.is_some() => Some(Time::ZERO),
             Stage::Trying { until, .. } => until,
-            Stage::Young { ready_since } => ready_since.map(|since| since + PROBATION),
+            Stage::Young { unready_since: Some(since), .. } => Some(since + MAX_BLIP),
+            Stage::Young { ready_since, .. } => ready_since.map(|since| since + PROBATION),
             Stage::Ahead | Stage::Over => None,
         }
     }
@@ -199,7 +204,7 @@ impl Probation {
     pub(super) fn review(&mut self, facts: Facts<'_>, evidence: &Evidence<'_>, has_new_view: bool) {
         match self.stage {
             Stage::Ahead | Stage::Over => return,
-            Stage::Young { ready_since: Some(since) } if since + PROBATION <= facts.now => {
+            Stage::Young { ready_since: Some(since), unready_since: None } if since + PROBATION <= facts.now => {
                 *self = Self { stage: Stage::Over, ..Self::default() };
                 return;
             }
@@ -305,7 +310,7 @@ impl Probation {
 
         let is_scanning = self.scan_from.is_some() && until.is_some();
         if awaited.is_empty() && !is_scanning && !evidence.successors.arriving_kinds().any(needs_proof) {
-            self.stage = Stage::Young { ready_since: None };
+            self.stage = Stage::Young { ready_since: None, unready_since: None };
         }
     }
 
@@ -314,10 +319,20 @@ impl Probation {
     pub(super) fn count_ready_time(&mut self, Facts { now, site, placement, .. }: Facts<'_>) {
         let is_ready = self.obstacle(site, placement).is_none();
         match &mut self.stage {
-            Stage::Trying { .. } if is_ready => self.stage = Stage::Young { ready_since: Some(now) },
-            Stage::Young { ready_since } if is_ready => *ready_since = ready_since.or(Some(now)),
-            Stage::Young { ready_since } => *ready_since = None,
-            Stage::Ahead | Stage::Trying { .. } | Stage::Over => {}
+            Stage::Trying { .. } if is_ready => {
+                self.stage = Stage::Young { ready_since: Some(now), unready_since: None }
+            }
+            Stage::Young { ready_since, unready_since } if is_ready => {
+                ready_since.get_or_insert(now);
+                *unready_since = None;
+            }
+            Stage::Young { ready_since: Some(_), unready_since } => {
+                let since = *unready_since.get_or_insert(now);
+                if since + MAX_BLIP <= now {
+                    self.stage = Stage::Young { ready_since: None, unready_since: None };
+                }
+            }
+            Stage::Ahead | Stage::Trying { .. } | Stage::Young { .. } | Stage::Over => {}
         }
     }
 }
