@@ -6,7 +6,7 @@ use super::unfit::Report;
 use crate::config::Distribution;
 use crate::hashing::Subject;
 use crate::id::NodeId;
-use crate::membership::view::Owners;
+use crate::membership::view::{Owners, ViewMember};
 use crate::registry::Key;
 use crate::site::Site;
 use crate::wire::protocol::{Phase, RowState};
@@ -97,6 +97,16 @@ impl Placement {
         let tries = |node: &NodeId| {
             self.fitness_for_record(site, node, key, record).reads_spec() && !site.view.is_cordoned_for(node, subject)
         };
+        if !nodes.iter().any(|node| takes(node)) && self.may_return(site, key, owners, claims) {
+            let required = subject.spec.map(|spec| &spec.requires);
+            let drains = |seat: &ViewMember| {
+                let has_labels = required.is_some_and(|labels| seat.attributes.labels.cover(labels));
+                seat.phase == Phase::Ready && seat.attributes.draining && has_labels
+            };
+            let draining = site.view.members().iter().filter(|(node, seat)| drains(seat) && takes(node));
+            nodes.extend(draining.map(|(node, _)| node));
+        }
+
         // A start without a state costs nothing if it fails, and the child must start somewhere.
         let has_place = nodes.iter().any(|node| takes(node))
             || claims.iter().any(Claim::holds_child)
@@ -111,6 +121,24 @@ impl Placement {
             (!claims.iter().any(has_it), failing.and_then(Report::failed_round))
         });
         nodes
+    }
+
+    /// Whether a child has failed to move, and may go on even on a node that drains. A cold swap without handover leaves
+    /// no claim there by which the child could stay.
+    fn may_return(&self, site: &Site, key: &Key, owners: &Owners<'_>, claims: &[Claim<'_>]) -> bool {
+        let Some(start) = site.registry.winner(key) else { return false };
+        let has_failed_on = |node: &&NodeId| {
+            let refusal = self.refusals.of_kind(site, node, &start.spec.kind);
+            refusal.is_some_and(|refusal| refusal.names(&key.id))
+        };
+        let stands_in_for = |node: &&NodeId| self.fitness(site, node, key).is_skipped_for_now(1);
+        let is_elsewhere = |claim: &Claim<'_>| claim.holds_child() && !owners.contains(&claim.node);
+
+        site.config().distribution != Distribution::Guided
+            && !site.move_settings(key).hands_over
+            && owners.iter().all(stands_in_for)
+            && !claims.iter().any(is_elsewhere)
+            && site.view.members().keys().any(|node| has_failed_on(&node))
     }
 
     /// The distribution's choices, and then the nodes whose serving copies may stay. A custom distribution chooses as

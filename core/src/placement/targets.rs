@@ -3,8 +3,8 @@
 //! | where | new copies | copies that run |
 //! |---|---|---|
 //! | a cordoned node | only if a pin names the node | stay |
-//! | a node that cannot run the child | only if no other node can have them; see `unfit` | |
-//! | a node that drains or has weight 0 | none | move; they stay while the child has no owner |
+//! | a node that cannot run the child | only if no other node can have them; see `fitness` | |
+//! | a node that drains or has weight 0 | only as the last stand-in after a failed move, if it drains | move; they stay while the child has no owner |
 //! | the keeper of a deposit | as on any other node; `deposits` has one exception | |
 //! | a leaving node | none | move or end |
 //! | a paused hub | on the first owners without one, if too few run | stay, except on nodes that drain or leave |

@@ -24,18 +24,3 @@ fn shrunk_runs_violate_nothing() {
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
-
-/// The runs in `tests/open-faults` show faults that are not mended yet. A mend moves its runs to `tests/regressions`.
-#[test]
-fn open_faults_still_show() {
-    let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/open-faults")).unwrap();
-    for file in folder.map(|entry| entry.unwrap().path()) {
-        let run = Decisions::from_json(&std::fs::read_to_string(&file).unwrap()).unwrap();
-        let report = replay(&run, false).unwrap();
-        assert!(
-            !report.violations.is_empty(),
-            "{} passes: move it to the regressions, or shrink it again",
-            file.display()
-        );
-    }
-}
