@@ -1,4 +1,4 @@
-//! Ends the instances of a hub that has lost its quorum.
+//! Ends the instances of a hub that has lost its quorum, and shares its recovery with the members.
 
 use alloc::vec::Vec;
 
@@ -14,6 +14,13 @@ impl Hub {
         self.abandon_starts(step);
         self.work.lock_cursor = Some(0);
         self.stop_locked_instances(step);
+    }
+
+    /// Announces this node's recovery from a lock, and heeds that of the other members.
+    pub(super) fn share_recovery(&mut self, step: &Step<'_>) {
+        self.placement.announce_recovery(&mut self.outbox, self.migrations.recovery());
+        self.migrations
+            .follow_outage_of_peers(step.now, &self.site, &self.placement, &mut self.work);
     }
 
     /// Cancels the starts that this step has not emitted yet.

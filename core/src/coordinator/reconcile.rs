@@ -78,7 +78,7 @@ impl Hub {
     /// Carries out the placement decision for a child whose home is this node. Sends other members their orders, and
     /// returns the action for this node itself.
     fn issue_grants(&mut self, step: &mut Step<'_>, key: &Key, mut decision: Decision, is_stale: bool) -> Option<Act> {
-        if is_stale || self.migrations.awaits_return(&self.site, &mut self.work, key) {
+        if is_stale || self.migrations.awaits_return(&self.site, &self.placement, &mut self.work, key) {
             decision.postpone();
         }
         if let Some(node) = decision.unseen_start_on(&self.site) {

@@ -349,7 +349,10 @@ impl Migrations {
                     .extend(successor.map(|(member, _)| (member.node, key.id.clone())));
                 return self.drop_state(step, site.config(), sequence);
             }
-            Freshness::CommitUnconfirmed if self.outage.is_ongoing() => return Some(HandoverAction::Wait),
+            // A member that returns may be the missing witness.
+            Freshness::CommitUnconfirmed | Freshness::Unknown if self.outage.is_ongoing() => {
+                return Some(HandoverAction::Wait);
+            }
             Freshness::CommitUnconfirmed => "its successor may have served, and that node is away",
             Freshness::Stale => "another node has taken the child over while the hub was locked here",
             Freshness::Unknown => "the members cannot rule out that another node has run the child since the lock",

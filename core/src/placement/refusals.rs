@@ -16,7 +16,7 @@ use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::outbox::Outbox;
 use crate::step::work::{Job, Work};
-use crate::wire::protocol::{KnownKinds, Phase, Refusal, Refusals};
+use crate::wire::protocol::{KnownKinds, Phase, Recovery, Refusal, Refusals};
 
 /// A node with more kinds announces none, so that the fact fits a frame.
 const MAX_KNOWN_KINDS: usize = 1_024;
@@ -116,7 +116,7 @@ impl Placement {
     pub(crate) fn set_kinds(&mut self, kinds: Option<BTreeSet<Kind>>) {
         let Some(kinds) = kinds.filter(|kinds| kinds.len() <= MAX_KNOWN_KINDS) else { return };
         let known = Some(KnownKinds(kinds.into_iter().collect()));
-        self.refusals.own = Arc::new(Refusals { version: 1, known: known.clone(), failed: Vec::new() });
+        self.refusals.own = Arc::new(Refusals { version: 1, known: known.clone(), ..Refusals::default() });
         self.refusals.own_kinds = known;
     }
 
@@ -143,10 +143,24 @@ impl Placement {
             return;
         }
 
-        let after = Arc::new(Refusals { version: before.version + 1, known, failed });
+        let after = Arc::new(Refusals { version: before.version + 1, known, failed, ..**before });
         queue_differences(work, before, &after);
         outbox.set_refusals(after.clone());
         self.refusals.own = after;
+    }
+
+    pub(crate) fn announce_recovery(&mut self, outbox: &mut Outbox, recovery: Recovery) {
+        if self.refusals.own.recovery != recovery {
+            let own = Arc::make_mut(&mut self.refusals.own);
+            own.version += 1;
+            own.recovery = recovery;
+            outbox.set_refusals(self.refusals.own.clone());
+        }
+    }
+
+    pub(crate) fn has_peer_that_awaits_return(&self, site: &Site) -> bool {
+        let mut refusals = self.refusals.peers.keys().filter_map(|node| self.refusals.of(site, node));
+        refusals.any(|refusals| refusals.recovery.awaits_return)
     }
 
     /// Adds this node's refusals to the opening of a stream.

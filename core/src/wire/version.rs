@@ -14,7 +14,7 @@ use core::ops::RangeInclusive;
 use smol_str::format_smolstr;
 
 use crate::config::ConfigError;
-use crate::wire::protocol::{Act, Batch, HandoverStep, HubMessage, Message, WireFailure};
+use crate::wire::protocol::{Act, Batch, HandoverStep, HubMessage, Message, Recovery, WireFailure};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 10;
@@ -22,7 +22,8 @@ pub const PROTOCOL: u16 = 10;
 /// The oldest protocol version that this build speaks: that of the previous release.
 pub(crate) const OLDEST: u16 = 9;
 
-/// The first version in which a leaving node can deposit its states, and in which a batch has a list of waiting states.
+/// The first version in which a leaving node can deposit its states, and in which a batch has a list of waiting states
+/// and its sender's recovery.
 pub(crate) const DEPOSITS_SINCE: u16 = 10;
 
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
@@ -132,7 +133,7 @@ impl HubMessage {
 
 impl Batch {
     /// The form of this batch in `version`, if that form differs. An older node takes a holder for a standby, and a
-    /// deposit for any kept state. It is never the receiver of a `Hold`.
+    /// deposit for any kept state. It is never the receiver of a `Hold`, and does not wait for a member's recovery.
     fn form_in(&self, version: u16) -> Option<Self> {
         let has_holds = || self.grants.iter().any(|grant| grant.act == Some(Act::Hold));
         if version >= DEPOSITS_SINCE || !(self.needs_version_10() || has_holds()) {
@@ -141,6 +142,9 @@ impl Batch {
 
         let mut batch = self.clone();
         batch.deposits.clear();
+        if let Some(refusals) = &mut batch.refusals {
+            Arc::make_mut(refusals).recovery = Recovery::default();
+        }
         batch.grants.retain(|grant| grant.act != Some(Act::Hold));
         for WireFailure { id, dot, reason } in core::mem::take(&mut batch.waiting) {
             batch

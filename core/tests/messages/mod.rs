@@ -7,8 +7,8 @@ use process_hub_core::driver::{LoadSample, StateUse, StopReason};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
     Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage, Known,
-    KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Refusal, Refusals, RowState, Snapshot, Stamp, Standing,
-    VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
+    KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Recovery, Refusal, Refusals, RowState, Snapshot, Stamp,
+    Standing, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
     WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireMetadata, WireRow,
     WireSeen, WireStop, WireTrace,
 };
@@ -163,7 +163,12 @@ fn refusals() -> Batch {
         is_last_resort: false,
         retried: Some(child("c2")),
     };
-    let refusals = Refusals { version: 300, known: Some(KnownKinds(vec![kind])), failed: vec![refusal] };
+    let refusals = Refusals {
+        version: 300,
+        known: Some(KnownKinds(vec![kind])),
+        failed: vec![refusal],
+        recovery: Recovery::default(),
+    };
     Batch { refusals: Some(Arc::new(refusals)), metadata: metadata(), ..failing() }
 }
 

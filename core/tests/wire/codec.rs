@@ -6,7 +6,8 @@ use fuzz_bodies::frame_codec;
 use fuzz_bodies::wire_decode;
 use process_hub_core::config::limits;
 use process_hub_core::internals::{
-    Batch, HubMessage, Message, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode, encode, encode_in,
+    Batch, HubMessage, Message, Recovery, Refusals, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode,
+    encode, encode_in,
 };
 use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, VERSIONS, write_frame};
 use proptest::prelude::*;
@@ -69,6 +70,22 @@ fn previous_version_gets_waiting_states_but_no_deposits() {
     expected.deposits.clear();
     expected.grants.truncate(1);
     assert_eq!(decode(&bytes), Ok(message(expected)));
+}
+
+#[test]
+fn previous_version_gets_refusals_without_the_recovery() {
+    let message = |recovery: Recovery| {
+        let refusals = Refusals { version: 2, recovery, ..Refusals::default() };
+        let batch = Batch { refusals: Some(refusals.into()), ..Batch::default() };
+        Message::Hub { hub: hub(), body: HubMessage::Batch { epoch: 1, number: 2, batch: batch.into() } }
+    };
+    let recovery = Recovery { awaits_return: true };
+
+    for (version, expected) in [(*VERSIONS.start(), Recovery::default()), (*VERSIONS.end(), recovery)] {
+        let mut bytes = Vec::new();
+        encode_in(version, &message(recovery), &mut bytes).unwrap();
+        assert_eq!(decode(&bytes), Ok(message(expected)));
+    }
 }
 
 /// Regenerates the golden file. Do this only for a deliberate change of protocol.

@@ -77,3 +77,39 @@ fn absent_node_keeps_its_states_unless_they_were_taken_over() {
     }
     assert_eq!(reports(&c), stalled.iter().filter(|stalled| **stalled).count());
 }
+
+/// Four hosts under `majority:3`, of which three run, with children whose counters are all at 1.
+fn three_of_four() -> Cluster {
+    let mut c = Cluster::unbooted(4, |hub| {
+        hub.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
+        hub.migration = Migration::cold_swap().with_handover();
+    });
+    for node in &ALL[..3] {
+        c.boot(node);
+    }
+    c.settle();
+    c.start("n1", &names());
+    assert_eq!(count(&mut c), [1; 15]);
+
+    c
+}
+
+#[test]
+fn a_node_that_starts_during_a_lock_waits_for_the_missing_member() {
+    let mut c = three_of_four();
+    c.partition(&[&["n1"], &["n2"], &["n3"], &["n4"]]);
+    c.run_for_secs(15);
+    c.boot("n4");
+    c.run_for_secs(5);
+
+    c.heal();
+    c.partition(&[&["n1"], &["n2", "n3", "n4"]]);
+    while c.is_locked("n4") || c.view("n4").len() < 3 {
+        c.run_for(Duration::from_millis(100));
+    }
+    c.run_for_secs(3);
+
+    c.heal();
+    c.settle();
+    assert_eq!(count(&mut c), [2; 15]);
+}

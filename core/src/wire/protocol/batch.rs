@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    Attributes, Mark, Pause, Phase, Refusals, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireMetadata,
-    WireRow, WireStop,
+    Attributes, Mark, Pause, Phase, Recovery, Refusals, WireAssign, WireEntry, WireFailure, WireGone, WireGrant,
+    WireMetadata, WireRow, WireStop,
 };
 use crate::id::{Member, NodeId};
 use crate::wire::bounded;
@@ -152,7 +152,11 @@ impl Batch {
 
     /// Whether the batch uses a field that [`Tail::Version10`] is the first to have.
     pub(crate) fn needs_version_10(&self) -> bool {
-        !self.deposits.is_empty() || !self.waiting.is_empty()
+        !self.deposits.is_empty() || !self.waiting.is_empty() || self.recovery() != Recovery::default()
+    }
+
+    fn recovery(&self) -> Recovery {
+        self.refusals.as_ref().map(|refusals| refusals.recovery).unwrap_or_default()
     }
 
     /// Whether the batch uses a field that [`Tail::Version5`] is the first to have.
@@ -223,6 +227,7 @@ struct Tail10 {
     deposits: Vec<u64>,
     #[serde(with = "bounded::list")]
     waiting: Vec<WireFailure>,
+    recovery: Recovery,
 }
 
 impl Serialize for Batch {
@@ -244,6 +249,7 @@ impl Serialize for Batch {
                 refusals: self.refusals.clone(),
                 deposits: self.deposits.clone(),
                 waiting: self.waiting.clone(),
+                recovery: self.recovery(),
             })),
             (pause, ..) if !self.metadata.is_empty() || self.refusals.is_some() => {
                 let prompt = self.prompt.clone();
@@ -299,10 +305,15 @@ impl<'de> Deserialize<'de> for Batch {
                     acks,
                     failing,
                     metadata,
-                    refusals,
+                    mut refusals,
                     deposits,
                     waiting,
+                    recovery,
                 } = *tail;
+                if let Some(refusals) = &mut refusals {
+                    Arc::make_mut(refusals).recovery = recovery;
+                }
+
                 let batch = Batch { pause, grants, unreadable, prompt, acks, failing, metadata, refusals, ..batch };
                 return Ok(Batch { deposits, waiting, ..batch });
             }

@@ -18,6 +18,16 @@ pub struct Refusals {
     /// The kinds on whose states the member has failed.
     #[serde(with = "bounded::list")]
     pub failed: Vec<Refusal>,
+    /// The batch's tail carries this.
+    #[serde(skip)]
+    pub recovery: Recovery,
+}
+
+/// A member's recovery from a lock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Recovery {
+    /// The member waits for others to return with their states, so no home should start their children.
+    pub awaits_return: bool,
 }
 
 /// A member's kinds, sorted.
