@@ -74,6 +74,7 @@ struct Snapshot {
     messages: u64,
     note: usize,
     publishers: BTreeSet<usize>,
+    padding: String,
 }
 
 pub(super) struct Busy<const KIND: u8> {
@@ -318,7 +319,8 @@ where
 
         let note = self.note(What::Packs);
         self.has_packed = true;
-        State::of(&Snapshot { instance, messages, note, publishers: self.publishers.clone() }).map(Some)
+        let padding = " ".repeat(self.sender.plan.crowd.map_or(0, |crowd| crowd.state_bytes));
+        State::of(&Snapshot { instance, messages, note, publishers: self.publishers.clone(), padding }).map(Some)
     }
 
     async fn adopt(&mut self, state: State, ctx: &mut Context<Self>) -> Result<(), ChildError> {
@@ -328,7 +330,7 @@ where
         }
         accepted?;
 
-        let Snapshot { instance, messages, note, publishers } = state.read()?;
+        let Snapshot { instance, messages, note, publishers, .. } = state.read()?;
         self.publishers = publishers;
         self.note(What::Adopts { snapshot: note });
         self.change(|it| {

@@ -116,7 +116,7 @@ impl Operator<'_> {
         note(format_args!("The operator begins {act:?}, at {}.", node_name(machine)));
 
         match act {
-            OutageAct::Roll => return self.roll(machine, outage.is_bad_release, dice).await,
+            OutageAct::Roll => return self.roll(machine, outage, dice).await,
             OutageAct::Drain => return self.drain_for_a_while(machine, dice).await,
             OutageAct::Retire => return self.leave(machine, true, dice).await,
             OutageAct::Restart | OutageAct::Leave => self.leave(machine, true, dice).await,
@@ -167,16 +167,18 @@ impl Operator<'_> {
         self.closed.borrow_mut().remove(&machine);
     }
 
-    /// Replaces the nodes in turn, steered by readiness alone. The machine `first` has left already.
-    async fn roll(&self, first: usize, is_bad_release: bool, dice: &mut Dice) {
+    /// Replaces the nodes in turn, steered by readiness alone unless the roll is forced. The machine `first` has left already.
+    async fn roll(&self, first: usize, outage: &OutagePlan, dice: &mut Dice) {
         for machine in (first..self.plan.nodes).chain(0..first) {
             if machine != first {
                 self.close(machine).await;
                 self.leave(machine, true, dice).await;
             }
 
-            self.boot(machine, is_bad_release).await;
-            if !self.becomes_ready(machine).await {
+            self.boot(machine, outage.is_bad_release).await;
+            if outage.forces_roll {
+                self.cluster.sleep(dice.millis(&[0, 1_000, 6_000])).await;
+            } else if !self.becomes_ready(machine).await {
                 return note("The roll halts.");
             }
         }

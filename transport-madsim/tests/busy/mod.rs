@@ -29,6 +29,9 @@ async fn open_hubs(node: NodeHandle, plan: Arc<Plan>) -> Result<(), OpenHubError
 
         let mut config = HubConfig::new(name.parse().unwrap());
         config.migration = hub.migration.clone();
+        if let Some(crowd) = plan.crowd {
+            config.concurrent_moves = crowd.concurrent_moves;
+        }
         if plan.outage.as_ref().is_some_and(|outage| outage.has_lock()) {
             config.set("partition", &format!("majority:{}", plan.nodes)).unwrap();
         }

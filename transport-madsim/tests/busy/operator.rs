@@ -123,6 +123,7 @@ impl Operator<'_> {
             };
             self.record.add(|it| &mut it.children, row);
         }
+        self.record.lock().history.is_paced = self.plan.crowd.is_some();
 
         self.await_whole_cluster().await;
         let client = self.client(0);

@@ -64,6 +64,8 @@ pub(super) struct OutagePlan {
     pub(super) acts: Vec<(Duration, OutageAct)>,
     /// Whether the nodes have been ready for over a minute when the outage begins.
     pub(super) has_old_nodes: bool,
+    /// Whether a roll goes on although a new node does not become ready.
+    pub(super) forces_roll: bool,
 }
 
 impl OutagePlan {
@@ -115,6 +117,7 @@ impl OutagePlan {
             length: dice.millis(&[1_000, 4_000, 4_000, 10_000, 10_000, 10_000, 40_000, 40_000, 90_000, 300_000]),
             acts: acts[..count].iter().map(|act| (dice.millis(&delays), *act)).collect(),
             has_old_nodes: dice.one_in(3),
+            forces_roll: dice.one_in(2),
         }
     }
 

@@ -160,12 +160,20 @@ pub(super) enum Finale {
     NodesLeaveTogether,
 }
 
+/// More children, or larger states, than a node moves at a time. Small limits stand in for large counts.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Crowd {
+    pub(super) concurrent_moves: u32,
+    pub(super) state_bytes: usize,
+}
+
 #[derive(Debug)]
 pub(super) struct Plan {
     pub(super) dice: Dice,
     pub(super) nodes: usize,
     pub(super) hubs: Vec<HubPlan>,
     pub(super) children: Vec<ChildPlan>,
+    pub(super) crowd: Option<Crowd>,
     pub(super) deeds: Vec<Deed>,
     pub(super) habits: BTreeMap<Occasion, Habit>,
     /// How often a client's message is passed on.
@@ -213,6 +221,7 @@ impl Plan {
             nodes: dice.pick(&[2, 3, 3]),
             hubs,
             children,
+            crowd: None,
             deeds,
             habits,
             hops: dice.pick(&[1, 3, 40]),
@@ -226,7 +235,28 @@ impl Plan {
             finale: dice.pick(&[Finale::None, Finale::NodesLeaveInTurn, Finale::NodesLeaveTogether]),
             outage: None,
         };
-        if has_outage { plan.with_outage(dice) } else { plan }
+        let plan = if has_outage { plan.with_outage(dice) } else { plan };
+
+        let has_crowd = !is_heavy && dice.one_in(if has_outage { 3 } else { 8 });
+        if has_crowd { plan.with_crowd(dice) } else { plan }
+    }
+
+    fn with_crowd(mut self, dice: &mut Dice) -> Self {
+        let more = self.children.len()..dice.pick(&[12, 24]);
+        self.children
+            .extend(more.clone().map(|child| draw_child(child, self.hubs.len(), true, dice)));
+        if let Some(outage) = &mut self.outage {
+            outage.children.extend(more);
+        }
+
+        // Each successor claims something in a slow database.
+        if dice.one_in(2) {
+            let claim = Habit { deeds: vec![Deed::Work], work_millis: vec![dice.pick(&[400, 2_000])] };
+            self.habits.insert(dice.pick(&[Occasion::Start, Occasion::Accept, Occasion::Serve]), claim);
+        }
+
+        let (concurrent_moves, state_bytes) = dice.pick(&[(1, 0), (2, 0), (3, 0), (256, 1 << 20)]);
+        Self { crowd: Some(Crowd { concurrent_moves, state_bytes }), ..self }
     }
 
     fn with_outage(mut self, dice: &mut Dice) -> Self {

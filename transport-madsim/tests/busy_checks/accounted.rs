@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::history::*;
 use super::{Promise, Report, Subject, Topic};
 
-/// A node keeps the casts of a child without a serving instance for five minutes.
+/// A node keeps the casts of a child with neither a serving instance nor a state for five minutes.
 const CASTS_KEPT: Duration = Duration::from_secs(299);
 
 pub(super) fn judge(history: &History, report: &mut Report) {
@@ -81,7 +81,8 @@ fn casts(history: &History, report: &mut Report) {
         }
 
         let loss = cast.handled_at.is_empty().then(|| history.describe(number));
-        let has_expired = loss.is_some() && may_have_expired(history, cast);
+        let is_stateless = !history.children[cast.targets[0]].hands_over;
+        let has_expired = loss.is_some() && is_stateless && may_have_expired(history, cast);
         let has_lasting_receiver =
             !history.may_be_removed(cast.targets[0], cast.queued()) && !is_for_itself(history, cast) && !has_expired;
         // Only its sender's node knows of a cast that has not crossed a broken link.
@@ -121,7 +122,7 @@ fn may_be_on_broken_link(history: &History, cast: &Request) -> bool {
 }
 
 /// Whether an instance that never finished its start has cast to its own name. Such a cast is meant for that instance.
-fn is_for_itself(history: &History, cast: &Request) -> bool {
+pub(super) fn is_for_itself(history: &History, cast: &Request) -> bool {
     let sender = cast.waiter.map(|callback| history.callbacks[callback].instance);
     let sender = sender.map(|instance| &history.instances[instance]);
     sender.is_some_and(|it| it.child == cast.targets[0] && it.serves_since.is_none())
@@ -178,9 +179,9 @@ fn states(history: &History, report: &mut Report) {
     check_count(report, Subject::States, cases, history.nodes.iter().map(of_node).sum(), "states are lost");
 }
 
-/// The account of a leave counts each state whose successor does not serve yet, even if that one serves later.
+/// While it has time, a leave holds on to each state until a successor serves, since the keeper may crash.
 fn clean_leaves(history: &History, report: &mut Report) {
-    for (node, leave) in history.leaves() {
+    for (node, leave) in history.leaves().filter(|(_, it)| it.span.length() < it.pacing()) {
         let mut cases = Vec::new();
         for (number, moving) in history.moved_states() {
             let instance = &history.instances[number];
@@ -191,7 +192,7 @@ fn clean_leaves(history: &History, report: &mut Report) {
         }
 
         let counted = leave.counted_before.states + admitted(leave, |it| it.states);
-        check_count(report, Subject::Leaves, cases, counted, "states have no serving successor when a leave ends");
+        check_count(report, Subject::Leaves, cases, counted, "states have no serving successor when a leave ends early");
     }
 }
 

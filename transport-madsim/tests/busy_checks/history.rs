@@ -37,6 +37,8 @@ pub struct History {
     pub rested_at: Time,
     /// The bytes that a link carries in a second, if links are slow.
     pub bandwidth: Option<u64>,
+    /// Whether the nodes have more children, or larger states, than they move at a time.
+    pub is_paced: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,6 +167,11 @@ pub struct Leave {
 }
 
 impl Leave {
+    /// For this long, a leave moves only some children at a time, and waits for their successors to serve.
+    pub(super) fn pacing(&self) -> Duration {
+        self.timeout / 3
+    }
+
     pub(super) fn has_timed_out(&self) -> bool {
         self.span.length() >= self.timeout
     }

@@ -1,4 +1,4 @@
-//! Four checks of children that work long, and send from their own callbacks.
+//! Five checks of children that work long, and send from their own callbacks.
 //!
 //! The children and their operator fill in a [`History`], which [`judge`] reads after the run. Unlike a
 //! `Checker`, these checks need times, and they look at all children at once.
@@ -8,6 +8,7 @@
 mod accounted;
 mod belongings;
 mod history;
+mod kept;
 mod outages;
 mod pauses;
 mod readiness;
@@ -32,6 +33,8 @@ pub enum Promise {
     Truthful,
     /// An outage of successors costs no state, disturbs few children, and leaves no trace.
     Harmless,
+    /// While one member stays, planned acts lose no state that could be snapshotted.
+    Kept,
 }
 
 /// The sort of case that a check judges.
@@ -88,9 +91,10 @@ impl Topic {
             Topic(Harmless, States),
             Topic(Harmless, Pauses),
             Topic(Harmless, Tries),
-            Topic(Harmless, Leaves),
             Topic(Harmless, Readiness),
             Topic(Harmless, Places),
+            Topic(Kept, States),
+            Topic(Kept, Casts),
         ]
     };
 }
@@ -141,6 +145,7 @@ pub fn judge(history: &History) -> Report {
     unblocked::judge(history, &mut report);
     truthful::judge(history, &mut report);
     belongings::judge(history, &mut report);
+    kept::judge(history, &mut report);
     outages::judge(history, &mut report);
     readiness::judge(history, &mut report);
     report

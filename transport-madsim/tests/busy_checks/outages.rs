@@ -10,7 +10,6 @@ use super::{Promise, Report, Subject, Topic};
 const STATES: Topic = Topic(Promise::Harmless, Subject::States);
 const PAUSES: Topic = Topic(Promise::Harmless, Subject::Pauses);
 const TRIES: Topic = Topic(Promise::Harmless, Subject::Tries);
-const LEAVES: Topic = Topic(Promise::Harmless, Subject::Leaves);
 const PLACES: Topic = Topic(Promise::Harmless, Subject::Places);
 
 /// The time between two callbacks of a move: the nodes' own messages, and the wait for a hub that opens late.
@@ -20,8 +19,6 @@ const MINUTE: Duration = Duration::from_secs(60);
 const TRIES_IN_A_MINUTE: usize = 12;
 /// A try has 5 s, which begin a little before its successor starts.
 const TURN: Duration = Duration::from_millis(4_500);
-/// A leave needs this much, besides the children's own work, to try each other node.
-const TRYING_TAKERS: Duration = Duration::from_secs(8);
 
 pub(super) fn judge(history: &History, report: &mut Report) {
     let Some(outage) = &history.outage else { return };
@@ -29,7 +26,6 @@ pub(super) fn judge(history: &History, report: &mut Report) {
     pauses(history, report);
     repeated_tries(history, report);
     new_children(history, report);
-    other_takers(history, outage, report);
     places(history, outage, report);
 }
 
@@ -195,48 +191,6 @@ fn new_children(history: &History, report: &mut Report) {
             });
         }
     }
-}
-
-/// A leave tries other takers. So with one that works, and with enough time, it hands each state over.
-fn other_takers(history: &History, outage: &Outage, report: &mut Report) {
-    for (node, leave) in history.leaves() {
-        let span = leave.span;
-        if !outage.span.overlaps(span) || history.is_partitioned(span) {
-            continue;
-        }
-
-        for (number, moving) in history.moved_states() {
-            let instance = &history.instances[number];
-            if !(0..history.nodes.len()).any(|taker| is_working_taker(history, taker, instance.child, span)) {
-                continue;
-            }
-
-            let mut work = Duration::ZERO;
-            let mut fails_by_itself = false;
-            for (_, callback) in history.callbacks_of(instance.child) {
-                let is_struck = history.nodes[history.instances[callback.instance].node].is_struck;
-                fails_by_itself |=
-                    !is_struck && (callback.has_failed || callback.is_cut) && callback.span.overlaps(span);
-                work += callback.span.within(span);
-            }
-
-            let has_time = work + TRYING_TAKERS <= leave.timeout;
-            if instance.node == node && moving.overlaps(span) && has_time && !fails_by_itself {
-                report.check(LEAVES, !history.has_lost_state(instance), || {
-                    format!("a leave passes over a working taker: it loses the state of {}", history.name_of(number))
-                });
-            }
-        }
-    }
-}
-
-/// Whether a node is open to a child during `span`. A child's own failure there closes the node to its whole kind, like
-/// an outage.
-fn is_working_taker(history: &History, node: usize, child: usize, span: Span) -> bool {
-    let span = span.widened(NEWS);
-    let mut failures = history.failures(node, span.to).into_iter();
-    let has_failed = failures.any(|(other, at)| history.is_same_kind(other, child) && span.contains(at));
-    !history.nodes[node].is_struck && history.nodes[node].is_open(span) && !has_failed
 }
 
 /// Soon after the outage, each child runs where it would have run without one.

@@ -153,6 +153,11 @@ fn admit_state(history: &mut History) {
     leave(history).has_succeeded = false;
 }
 
+/// The handler of child 0 leaves no time for a snapshot.
+fn shorten_timeout(history: &mut History) {
+    leave(history).timeout = at(9);
+}
+
 fn probe(seconds: u64, readiness: Readiness) -> Probe {
     Probe { at: at(seconds), hub: 0, readiness }
 }
@@ -224,21 +229,36 @@ const CASES: &[(Topic, Change, Change)] = &[
     (
         Topic(Accounted, Subject::Casts),
         |it| {
+            shorten_timeout(it);
             it.requests[0].handled_at.clear();
             leave(it).account.casts = 1;
         },
         |it| leave(it).has_succeeded = false,
     ),
-    (Topic(Accounted, Subject::Casts), add_failed_start, |it| it.requests[2].targets = vec![1]),
+    (
+        Topic(Accounted, Subject::Casts),
+        |it| {
+            shorten_timeout(it);
+            add_failed_start(it);
+        },
+        |it| it.requests[2].targets = vec![1],
+    ),
     (
         Topic(Accounted, Subject::States),
         |it| {
+            shorten_timeout(it);
             lose_state(it);
-            it.nodes[0].leave = None;
         },
-        |it| it.nodes[0].counted.states = 1,
+        admit_state,
     ),
-    (Topic(Accounted, Subject::Leaves), |it| it.instances[2].serves_since = Some(at(29)), admit_state),
+    (
+        Topic(Accounted, Subject::Leaves),
+        |it| {
+            leave(it).timeout = at(30);
+            it.instances[2].serves_since = Some(at(29));
+        },
+        |it| leave(it).timeout = at(15),
+    ),
     (
         Topic(Accounted, Subject::Order),
         |it| {
@@ -360,12 +380,11 @@ const CASES: &[(Topic, Change, Change)] = &[
         Topic(Harmless, Subject::States),
         |it| {
             add_outage(it);
+            shorten_timeout(it);
             lose_state(it);
-            it.nodes[0].leave = None;
-            it.nodes[0].probes.pop();
-            it.nodes[0].counted.states = 1;
+            leave(it).counted_before.states = 1;
         },
-        |it| it.instances[2].adopted = it.instances[0].state,
+        admit_state,
     ),
     (
         Topic(Harmless, Subject::Pauses),
@@ -400,15 +419,6 @@ const CASES: &[(Topic, Change, Change)] = &[
         |it| it.instances[6].lifetime.from = at(35),
     ),
     (
-        Topic(Harmless, Subject::Leaves),
-        |it| {
-            add_outage(it);
-            lose_state(it);
-            admit_state(it);
-        },
-        |it| it.nodes[1].is_struck = true,
-    ),
-    (
         Topic(Harmless, Subject::Readiness),
         |it| {
             add_new_node(it);
@@ -434,6 +444,25 @@ const CASES: &[(Topic, Change, Change)] = &[
             it.children[0].home = "n3".into();
         },
         |it| it.children[0].home = "n2".into(),
+    ),
+    (
+        Topic(Kept, Subject::States),
+        |it| {
+            add_outage(it);
+            it.nodes[1].is_struck = true;
+            lose_state(it);
+            admit_state(it);
+        },
+        shorten_timeout,
+    ),
+    (
+        Topic(Kept, Subject::Casts),
+        |it| {
+            it.requests[0].handled_at.clear();
+            leave(it).account.casts = 1;
+            leave(it).has_succeeded = false;
+        },
+        |it| leave(it).has_taker = false,
     ),
 ];
 

@@ -36,15 +36,14 @@ fn failed_leaves(history: &History, report: &mut Report) {
             let has_handover = !history.children[it.child].grace.is_zero();
             let may_have_had_state =
                 has_handover && it.serves_since.is_some() && matches!(it.end, Some((_, End::Failed)));
-            has_lost_state || may_have_had_state || !it.has_stopped || matches!(it.end, Some((_, End::Left)))
+            let has_lost_work = it.serves_since.is_some() && !it.has_stopped;
+            has_lost_state || may_have_had_state || has_lost_work || matches!(it.end, Some((_, End::Left)))
         });
-        let leaves_state_behind = history.moved_states().any(|(number, moving)| {
-            let instance = &history.instances[number];
-            let is_delivered = history.continued_at(instance).is_some_and(|at| at <= leave.span.to);
-            moving.overlaps(leave.span) && !is_delivered
-        });
+        let has_lost_kept_state = history
+            .moved_states()
+            .any(|(number, moving)| moving.overlaps(leave.span) && history.has_lost_state(&history.instances[number]));
         let has_lost_cast = history.requests.iter().any(|it| it.is_cast() && it.queued().is_open());
-        let holds = leave.has_succeeded || has_lost_instance || leaves_state_behind || has_lost_cast;
+        let holds = leave.has_succeeded || has_lost_instance || has_lost_kept_state || has_lost_cast;
         report.check(Topic(Promise::Truthful, Subject::Leaves), holds, || {
             format!("a leave fails without a loss: that of {}, {:?}", history.nodes[node].name, leave.account)
         });

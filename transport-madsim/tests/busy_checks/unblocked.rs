@@ -10,7 +10,7 @@ const LEAVES: Topic = Topic(Promise::Unblocked, Subject::Leaves);
 const REQUESTS: Topic = Topic(Promise::Unblocked, Subject::Requests);
 
 /// The time that the nodes' own messages need in a move.
-const PROTOCOL: Duration = Duration::from_millis(1_500);
+pub(super) const PROTOCOL: Duration = Duration::from_millis(1_500);
 /// A leaving node waits this long for the answers to the messages that it has sent.
 const ANSWERS: Duration = Duration::from_secs(5);
 /// A move fails if a state's transfer and `accept_handover` take this long. The callback may still end before it is cut.
@@ -30,7 +30,7 @@ pub(super) fn judge(history: &History, report: &mut Report) {
 }
 
 /// The time that slow or cut links cost during `span`.
-fn transfers(history: &History, span: Span) -> Duration {
+pub(super) fn transfers(history: &History, span: Span) -> Duration {
     let under_way = history.requests.iter().filter(|it| it.queued().overlaps(span));
     let bytes: u64 = under_way.map(|it| it.bytes).sum();
     // A message may travel to the old node, and then on to the new one.
@@ -84,7 +84,8 @@ fn judge_leave(history: &History, node: usize, leave: &Leave, report: &mut Repor
     let sent = history.requests.iter().filter(|it| it.node == node);
     let answers = sent.map(|it| awaited(it).within(span).min(ANSWERS)).max();
 
-    let needed = moving.max(answers).unwrap_or_default() + transfers(history, span) + PROTOCOL;
+    let queued = if history.is_paced { leave.pacing() } else { Duration::ZERO };
+    let needed = queued + moving.max(answers).unwrap_or_default() + transfers(history, span) + PROTOCOL;
     report.check(LEAVES, span.length() <= needed, || {
         format!("a leave takes too long: that of {} lasts {span}, and needs {needed:.2?}", history.nodes[node].name)
     });
@@ -219,6 +220,10 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
         return true;
     }
 
+    if request.targets.iter().any(|child| awaits_turn(history, request, *child, at)) {
+        return true;
+    }
+
     // A short callback can lie between two examined times.
     let step = Span { from: at, to: at + STEP };
     let callbacks = || request.targets.iter().flat_map(|child| history.callbacks_of(*child));
@@ -238,6 +243,13 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
         chain.pop();
         is_needed
     })
+}
+
+/// Whether the request needs a move of the child, while the move of another child may hold the budget.
+fn awaits_turn(history: &History, request: &Request, child: usize, at: Time) -> bool {
+    let is_other = |it: &Callback| history.instances[it.instance].child != child && it.span.widened(GRACE).contains(at);
+    let needs_move = || request.verb == Verb::Command || history.pauses(child).iter().any(|it| it.span.contains(at));
+    history.is_paced && history.callbacks.iter().any(is_other) && needs_move()
 }
 
 /// Whether the child has no instance at `at`, and no open node can read its arguments.
