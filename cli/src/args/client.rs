@@ -277,7 +277,11 @@ pub(crate) struct UnpinArgs {
 #[derive(Debug, Args)]
 pub(crate) struct DropStateArgs {
     /// The child, whose state must wait on the node at --admin
-    pub(crate) id: String,
+    #[arg(required_unless_present = "kind", conflicts_with = "kind")]
+    pub(crate) id: Option<String>,
+    /// Drop every state of this kind that waits on the node at --admin
+    #[arg(long)]
+    pub(crate) kind: Option<String>,
     #[command(flatten)]
     pub(crate) at: HubArgs,
 }

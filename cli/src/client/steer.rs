@@ -11,8 +11,8 @@ use super::named::{confirm_risk, resolve_hub_on_node};
 use super::{HubClient, print_json, print_unless_json, resolve_hub, table, to_json};
 use crate::api::quorum::{PlanRow, QuorumRow};
 use crate::api::steering::{
-    Done, DrainedRow, ForgetBody, LAST_STEP_OF_LEAVE, LabelsBody, MigrateBody, MigratedRow, NodeRow, PlanBody,
-    SizeBody, SteeringRow, WeightBody,
+    Done, DrainedRow, DropStatesBody, DroppedRow, ForgetBody, LAST_STEP_OF_LEAVE, LabelsBody, MigrateBody, MigratedRow,
+    NodeRow, PlanBody, SizeBody, SteeringRow, WeightBody,
 };
 use crate::api::{Count, Counts, HubRow, MemberRow, RegistryRows};
 use crate::args::{
@@ -220,13 +220,32 @@ pub(crate) fn unpin(args: &UnpinArgs) -> Outcome {
 /// Runs `process-hub drop-state`: drops the state of a child that waits on the asked node.
 pub(crate) fn drop_state(args: &DropStateArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
-    let path = format!("/children/{}/drop-state", encode_segment(&args.id));
+    let Some(id) = &args.id else { return drop_states(args, &hub) };
+
+    let path = format!("/children/{}/drop-state", encode_segment(id));
     let done: Done = hub.post(&path, &json!({}), NO_EXTRA_WAIT)?;
     if args.at.client.json {
         return print_json(&done);
     }
 
-    line(format_args!("{} has dropped the state of {}, which starts again without it", done.node, args.id));
+    line(format_args!("{} has dropped the state of {id}, which starts again without it", done.node));
+    Ok(())
+}
+
+fn drop_states(args: &DropStateArgs, hub: &HubClient) -> Outcome {
+    // The command has an id or a kind.
+    let kind = args.kind.clone().unwrap_or_default();
+    let body = to_json(&DropStatesBody { kind: kind.clone() })?;
+    let row: DroppedRow = hub.post("/drop-states", &body, NO_EXTRA_WAIT)?;
+    if args.at.client.json {
+        return print_json(&row);
+    }
+
+    match row.dropped {
+        0 => line(format_args!("no state of kind {kind} waits on {}", row.node)),
+        1 => line(format_args!("{} has dropped 1 state of kind {kind}", row.node)),
+        count => line(format_args!("{} has dropped {count} states of kind {kind}", row.node)),
+    }
     Ok(())
 }
 

@@ -237,6 +237,8 @@ fn an_operator_drops_one_waiting_state() {
     });
 
     assert_fails(&new, &["drop-state", "t0"], "no state of child `t0` waits on this node");
+    assert_prints(&new, &["drop-state", "--kind", "tally"], "no state of kind tally waits on n2");
+    refused(&old.post("/v1/hubs/demo/drop-states", &json!({"kind": ""})), 400, "bad_kind");
     assert_prints(&old, &["drop-state", "t0"], "n1 has dropped the state of t0");
     assert_eq!(call(&new, "t0", &json!(0)), (200, json!(0)));
     assert_counts(&new, 1..2, 0);

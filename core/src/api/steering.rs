@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use crate::api::status::Difference;
 use crate::config::node::MAX_WEIGHT;
 use crate::config::{ConfigError, limits};
-use crate::id::{ChildId, HubId, NodeId, Pid};
+use crate::id::{ChildId, HubId, Kind, NodeId, Pid};
 use crate::spec::{Labels, Role};
 
 /// An operator's command to a hub, mostly about which nodes its children run on.
@@ -95,6 +95,11 @@ pub enum Steer {
         /// The child.
         id: ChildId,
     },
+    /// Like [`Steer::DropState`], for each state of a kind that waits on this node. Answered by [`Steered::Dropped`].
+    DropStates {
+        /// The kind.
+        kind: Kind,
+    },
 }
 
 /// The outcome of a [`Steer`] that was not refused.
@@ -107,6 +112,8 @@ pub enum Steered {
     Migrated(Pid),
     /// How many children still ran here at the deadline; 0 if the drain finished.
     Drained(u64),
+    /// How many waiting states were dropped.
+    Dropped(u64),
 }
 
 /// The reason why an operator's `Steer` command was rejected or did not finish.

@@ -7,7 +7,7 @@ use smol_str::SmolStr;
 
 use crate::coordinator::Hub;
 use crate::driver::{Effect, Queued, StopReason};
-use crate::id::ChildId;
+use crate::id::{ChildId, Kind};
 use crate::migration::trials::{FailedIn, Origin};
 use crate::migration::{HandoverAction, InstanceRef, RETRY_BACKOFF};
 use crate::registry::Key;
@@ -211,6 +211,21 @@ impl Hub {
         self.site.supervisor.cancel_backoff(&key);
         self.apply_handover_step(step, sequence, next);
         Ok(())
+    }
+
+    /// Drops each state of a kind that waits on this node, and returns their number.
+    pub(super) fn drop_waiting_states(&mut self, step: &mut Step<'_>, kind: &Kind) -> u64 {
+        let is_of_kind = |key: &Key| self.site.registry.winner(key).is_some_and(|start| start.spec.kind == *kind);
+        let local = self.site.supervisor.iter().map(|(sequence, _)| sequence);
+        let waiting = local.filter(|sequence| self.migrations.is_waiting(*sequence));
+        let keys = waiting.filter_map(|sequence| self.site.supervisor.key_of(sequence));
+        let keys = Vec::from_iter(keys.filter(is_of_kind));
+
+        let mut dropped = 0;
+        for key in keys {
+            dropped += u64::from(self.drop_waiting_state(step, &key.id).is_ok());
+        }
+        dropped
     }
 
     /// Answers the members' requests for this node's history, once all members have confirmed the current view. From

@@ -19,6 +19,10 @@ impl Hub {
         let done = match act {
             // A leave may be waiting for this very state.
             Steer::DropState { id: child } => self.drop_waiting_state(step, &child),
+            Steer::DropStates { kind } => {
+                let dropped = self.drop_waiting_states(step, &kind);
+                return step.answer_operator(id, Ok(Steered::Dropped(dropped)));
+            }
             _ if self.site.phase == Phase::Leaving => Err(SteerError::Leaving),
             Steer::Migrate { .. } | Steer::Unpin { .. } | Steer::Drain { .. } if self.site.quorum().is_locked() => {
                 Err(SteerError::Locked(self.site.config().id.clone()))

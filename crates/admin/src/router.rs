@@ -113,13 +113,14 @@ fn steering() -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/resume", post(steer::resume))
         .route("/v1/hubs/{hub}/weight", post(steer::weight))
         .route("/v1/hubs/{hub}/labels", post(steer::labels))
+        .route("/v1/hubs/{hub}/drop-states", post(steer::drop_states))
         .route("/v1/hubs/{hub}/forget", post(steer::forget))
         .route("/v1/hubs/{hub}/cluster-size", post(steer::cluster_size))
 }
 
 async fn no_such_route(uri: Uri) -> ApiError {
     let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/ready/durable, /v1/checkup, /v1/findings, /v1/page/, /v1/members, /v1/hubs; /registry, /counts, /traffic, /events, /children, /steering, /settings, /plan, /cordon, \
-                /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store, \
+                /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /drop-states, /forget, /cluster-size, /durable, /adopt-store, \
                 /maintenance, /snapshot, /archive, /archive/{kind}, /retire/{kind}, /senders/{kind}, /inbox, /inbox-schema, /keep-keys/{kind}, /search/{kind}, /reindex/{kind}, \
                 /call-each/{kind}, /delete-each/{kind}, /erase/{kind}, /activities under \
                 /v1/hubs/{hub}; /call, /events, /explain, /migrate, /unpin, /drop-state, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \

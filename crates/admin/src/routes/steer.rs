@@ -10,6 +10,7 @@ use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
+use process_hub_core::id::Kind;
 use process_hub_core::request::Status;
 use process_hub_core::steering::Change;
 use process_hub_typed::__private::layer::Layer;
@@ -24,8 +25,8 @@ use crate::reports::rows::{settings_row, steering_row};
 use crate::routes::children::wait_until_registered;
 use crate::shared::api::quorum::PlanRow;
 use crate::shared::api::steering::{
-    Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, PlanBody, SettingBody,
-    SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
+    Done, DrainedRow, DropStatesBody, DroppedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow,
+    PlanBody, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
 };
 
 /// The default timeout of a migration request.
@@ -246,6 +247,21 @@ pub(crate) async fn drop_state(
 
     hub.operator().drop_state(&id).await?;
     Ok(Json(Done { status: Status::Ok, node: node.member().node.to_string() }))
+}
+
+pub(crate) async fn drop_states(
+    State(node): State<NodeHandle>,
+    path: HubPath,
+    body: Body<DropStatesBody>,
+) -> Result<Json<DroppedRow>, ApiError> {
+    let Path(name) = path?;
+    let LimitedJson(body) = body?;
+    let hub = hub(&node, &name)?;
+    let kind = Kind::new(&body.kind)
+        .map_err(|error| ApiError::from_text(StatusCode::BAD_REQUEST, "bad_kind", &error).with_context("kind"))?;
+
+    let dropped = hub.operator().drop_states(&kind).await?;
+    Ok(Json(DroppedRow { status: Status::Ok, node: node.member().node.to_string(), dropped }))
 }
 
 pub(crate) async fn explain(

@@ -83,6 +83,17 @@ impl Operator<'_> {
         self.steer(Steer::DropState { id: id.clone() }).await.map(drop)
     }
 
+    /// Like [`Operator::drop_state`], for each state of a kind that waits on this node. Returns how many it has dropped.
+    ///
+    /// # Errors
+    /// When the node has left the hub or was shut down: nothing changed.
+    pub async fn drop_states(self, kind: &Kind) -> Result<u64, SteerError> {
+        match self.steer(Steer::DropStates { kind: kind.clone() }).await? {
+            Steered::Dropped(count) => Ok(count),
+            _ => Err(Closed.into()),
+        }
+    }
+
     /// Cordons this node: the hub places no new children on it, but it keeps the children it has. Repeating the command
     /// has no effect.
     ///

@@ -126,6 +126,23 @@ pub struct LabelsBody {
     pub labels: Vec<String>,
 }
 
+/// The request body of `POST /v1/hubs/{hub}/drop-states`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DropStatesBody {
+    pub kind: String,
+}
+
+/// The answer to `POST /v1/hubs/{hub}/drop-states`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct DroppedRow {
+    pub status: Status,
+    /// The node that handled the request.
+    pub node: String,
+    /// How many states have waited on that node, and are now lost.
+    pub dropped: u64,
+}
+
 /// The request body of `POST /v1/hubs/{hub}/forget`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -223,6 +223,21 @@ async fn callers_learn_why_a_state_waits_and_an_operator_can_drop_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_operator_drops_the_waiting_states_of_one_kind() {
+    for swap in [hot(), cold()] {
+        let (cluster, room) = poisoned(swap).await;
+        let kind = <Room as process_hub_typed::Child>::KIND.parse().unwrap();
+        assert_eq!(cluster.hub("n2").operator().drop_states(&kind).await, Ok(0));
+        assert_eq!(cluster.hub("n1").operator().drop_states(&"other".parse().unwrap()).await, Ok(0));
+
+        assert_eq!(cluster.hub("n1").operator().drop_states(&kind).await, Ok(1));
+        cluster.heal();
+        cluster.assert_no_trace().await;
+        assert_eq!((cluster.lost_rooms().await, cluster.room(&room).call(0).await), (1, Ok(0)));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn dropping_a_state_ends_the_successor_that_hangs_with_it() {
     let mut cluster = Cluster::new(hot(), &["n1"], 12).await;
     cluster.inject(fault(Begin, Takes(60 * MINUTE)).on("n2"));
