@@ -252,7 +252,8 @@ impl Plan {
         // Each successor claims something in a slow database.
         if dice.one_in(2) {
             let claim = Habit { deeds: vec![Deed::Work], work_millis: vec![dice.pick(&[400, 2_000])] };
-            self.habits.insert(dice.pick(&[Occasion::Start, Occasion::Accept, Occasion::Serve]), claim);
+            self.habits
+                .insert(dice.pick(&[Occasion::Start, Occasion::Accept, Occasion::Serve]), claim);
         }
 
         let (concurrent_moves, state_bytes) = dice.pick(&[(1, 0), (2, 0), (3, 0), (256, 1 << 20)]);

@@ -192,7 +192,13 @@ fn clean_leaves(history: &History, report: &mut Report) {
         }
 
         let counted = leave.counted_before.states + admitted(leave, |it| it.states);
-        check_count(report, Subject::Leaves, cases, counted, "states have no serving successor when a leave ends early");
+        check_count(
+            report,
+            Subject::Leaves,
+            cases,
+            counted,
+            "states have no serving successor when a leave ends early",
+        );
     }
 }
 
