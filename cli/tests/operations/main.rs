@@ -20,6 +20,8 @@ mod durable_load;
 mod ends;
 mod host;
 mod joining;
+#[cfg(target_os = "linux")]
+mod keepers;
 mod lasting;
 mod locked_states;
 mod log_levels;
