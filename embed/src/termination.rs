@@ -56,7 +56,7 @@ impl Termination {
                 // An embedded node has neither probes nor activities, so there is nothing to prepare or to undo.
                 Action::Announce => Event::Announced { is_polled: false },
                 Action::FinishWork | Action::Undo => Event::Done,
-                Action::Sleep(span) => {
+                Action::Sleep(span) | Action::AwaitService(span) => {
                     self.stage = Stage::Sleeping(exit, now + span);
                     return None;
                 }
@@ -78,7 +78,7 @@ impl Termination {
                 let timeout_name = "the timeout of `terminate`";
                 let terms = Terms {
                     timeout,
-                    spent: Duration::ZERO,
+                    has_service: false,
                     timeout_name,
                     delay: Duration::ZERO,
                     finishes_work: false,

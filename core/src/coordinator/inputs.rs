@@ -64,6 +64,8 @@ pub enum HubInput {
     /// Announces that this node wants to leave. The number determines its turn among the nodes that want to leave;
     /// `None` withdraws the announcement.
     WishToLeave(Option<u64>),
+    /// Whether the leave waits for the service of this process.
+    Linger(bool),
     /// Closes the hub on this node: it answers all waiting callers and sends `Bye` to the other members.
     Close,
     /// The transport is congested and drops messages to this member, so the hub pauses its stream of changes to the
@@ -164,6 +166,7 @@ impl Hub {
                 self.update_membership(step, Membership::leave);
             }
             HubInput::WishToLeave(ticket) => self.site.membership.wish_to_leave(step, ticket),
+            HubInput::Linger(lingers) => self.set_lingering(lingers),
             HubInput::Close => self.close(step),
             HubInput::Congested(member) => self.link_congested(&member),
             HubInput::Drained(member) => self.link_drained(step, &member),

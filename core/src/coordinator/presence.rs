@@ -40,6 +40,14 @@ impl Hub {
         self.update_membership(step, Membership::refresh_view);
     }
 
+    pub(super) fn set_lingering(&mut self, lingers: bool) {
+        self.site.membership.set_lingering(lingers);
+        if !lingers {
+            // The children without a taker have served so far.
+            self.work.reconcile_all();
+        }
+    }
+
     /// Once this leaving node is idle and its first `Leaving` broadcast is acknowledged, broadcasts `Leaving` again.
     /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
     /// show that its answers have arrived.
@@ -89,6 +97,10 @@ impl Hub {
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
     pub(super) fn has_ended(&self) -> bool {
+        if self.site.presence().lingers() {
+            return false;
+        }
+
         let ended = self.site.view.is_complete() && self.work.is_done() && self.site.supervisor.is_empty();
         ended || (self.site.supervisor.runs_none() && self.site.presence().all_peers_leave(&self.site.peers))
     }

@@ -132,6 +132,7 @@ impl Hub {
 
         let act = act.filter(|act| !self.migrations.yields_to_ending_copy(&self.site, key, mine, act));
         let act = self.migrations.act_in_leave(&self.site, key, mine, act);
+        let act = act.filter(|act| !self.site.lingers_with(key, mine, act));
         if self.migrations.source(sequence).is_some() {
             self.migrations
                 .note_hold_up(sequence, || self.placement.hold_up(&self.site, key));

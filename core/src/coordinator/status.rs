@@ -107,6 +107,11 @@ impl Hub {
             .is_some()
     }
 
+    /// Whether this node has joined, and another member takes children and stays.
+    pub(crate) fn has_lasting_taker(&self) -> bool {
+        self.site.phase == Phase::Ready && self.site.presence().has_lasting_taker(self.site.config(), &self.site.peers)
+    }
+
     /// Whether the declared children would be lost with this node: it has no disk, and no member stays or joins.
     pub(crate) fn would_lose_registry(&self) -> bool {
         let stays = |peer: &Peer| matches!(peer.phase(), Some(Phase::Joining | Phase::Ready));

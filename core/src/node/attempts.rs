@@ -13,6 +13,9 @@ use crate::node::Node;
 use crate::node::leave::{Company, Situation, time_to_wait};
 use crate::time::Time;
 
+/// How long an attempt beside a service waits for the members to answer whether they stay.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// An open [`Request::TryLeave`](crate::driver::Request::TryLeave).
 #[derive(Debug)]
 pub(super) struct LeaveAttempt {
@@ -23,17 +26,33 @@ pub(super) struct LeaveAttempt {
     pub(super) waits_until: Time,
     pub(super) deadline: Time,
     pub(super) guards_last_copies: bool,
+    /// Set if the attempt was made beside an open service: when it gives up.
+    early_until: Option<Time>,
 }
 
 impl LeaveAttempt {
-    pub(super) fn new(id: RequestId, hub: Option<HubId>, now: Time, span: Duration, guards_last_copies: bool) -> Self {
+    pub(super) fn new(
+        node: &Node,
+        id: RequestId,
+        hub: Option<HubId>,
+        span: Duration,
+        guards_last_copies: bool,
+    ) -> Self {
+        let now = node.now;
+        let is_early = node.has_open_service && hub.is_none();
         Self {
             id,
             hub,
             waits_until: now + time_to_wait(span),
             deadline: now + span,
             guards_last_copies,
+            early_until: is_early.then(|| now + ANSWER_TIMEOUT),
         }
+    }
+
+    /// When the attempt has an outcome at the latest.
+    pub(super) fn decided_by(&self) -> Time {
+        self.early_until.unwrap_or(self.waits_until)
     }
 
     fn concerns(&self, hub: &Hub) -> bool {
@@ -43,6 +62,15 @@ impl LeaveAttempt {
     /// Whether the node leaves or stays; `None` while it waits.
     pub(super) fn outcome(&self, node: &Node, now: Time) -> Option<Result<(), Stayed>> {
         let hubs = || node.hubs().filter(|hub| self.concerns(hub));
+
+        // Of nodes that are stopped together, none moves children to another before its own service has ended.
+        if let Some(until) = self.early_until
+            && hubs().any(|hub| !hub.has_lasting_taker() || hub.awaits_turn_to_leave())
+        {
+            let gives_up = until <= now || !node.has_open_service;
+            return gives_up.then_some(Err(Stayed::LastCopies(Vec::new())));
+        }
+
         if now < self.waits_until && hubs().any(Hub::awaits_turn_to_leave) {
             return None;
         }
@@ -70,7 +98,8 @@ pub(super) fn ticket_changes(node: &Node, attempts: &[LeaveAttempt]) -> Vec<(Hub
         .saturating_add(1);
 
     let change = |hub: &Hub| {
-        let wishes = hub.counts_quorum_nodes() && attempts.iter().any(|attempt| attempt.concerns(hub));
+        let needs_answers = |attempt: &LeaveAttempt| hub.counts_quorum_nodes() || attempt.early_until.is_some();
+        let wishes = attempts.iter().any(|attempt| needs_answers(attempt) && attempt.concerns(hub));
         (wishes != hub.presence().wishes_to_leave()).then(|| (hub.config().id.clone(), wishes.then_some(ticket)))
     };
     node.hubs().filter_map(change).collect()
@@ -84,6 +113,7 @@ impl Node {
         Situation {
             last_copies: hubs().filter_map(|hub| self.last_copies(&hub.config().id)).collect(),
             needed_by: hubs().filter_map(Hub::needed_for_quorum).map(|needed| needed.hub).collect(),
+            has_lasting_takers: hubs().next().is_some() && hubs().all(Hub::has_lasting_taker),
             has_begun: hubs().all(|hub| hub.readiness() == Err(NotReady::Leaving)),
         }
     }

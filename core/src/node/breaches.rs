@@ -93,6 +93,7 @@ impl Node {
             | Input::Abandoned { hub }
             | Input::HandlerLimits { hub, .. }
             | Input::CannotRun { hub, .. } => self.check_hub_input(hub, input),
+            Input::ServiceOpen | Input::ServiceEnded { .. } => {}
             Input::Tick | Input::Message { .. } | Input::Frame { .. } | Input::Request { .. } | Input::Search(_) => {}
         }
     }

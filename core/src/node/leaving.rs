@@ -51,6 +51,7 @@ impl Node {
             hub.keep_losses();
             hub.plan_leave(self.now, deadline);
         }
+        self.update_lingering(effects);
         self.begin_leaves(effects);
     }
 
@@ -78,6 +79,7 @@ impl Node {
             hub.keep_losses();
             hub.plan_leave(self.now, deadline);
         }
+        self.update_lingering(effects);
         self.hub_input(&hub, HubInput::Leave, effects);
     }
 
@@ -171,7 +173,7 @@ impl Node {
             self.begin_leaves(effects);
         }
 
-        let Some(leaving) = &self.leaving else { return };
+        let Some(leaving) = self.leaving.as_ref().filter(|_| !self.has_open_service) else { return };
         if leaving.is_finished && leaving.callers.is_empty() {
             return;
         }

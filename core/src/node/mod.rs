@@ -11,6 +11,7 @@ pub(crate) mod overdue;
 mod parts;
 mod relay;
 mod search;
+mod service;
 mod shortcuts;
 
 use alloc::collections::BTreeSet;
@@ -68,6 +69,8 @@ pub struct Node {
     search_log: SearchLog,
     name_conflict: NameConflict,
     leaving: Option<Leaving>,
+    /// Whether a leave must wait for the service of its process.
+    has_open_service: bool,
     /// Set while this node puts off its leave, to find a member that can take the last copy of a hub's registry.
     leave_delayed_until: Option<Time>,
     /// The requests to leave that wait for their turn.
@@ -117,6 +120,7 @@ impl Node {
             search_log: SearchLog::default(),
             name_conflict: NameConflict::new(&config.membership),
             leaving: None,
+            has_open_service: false,
             leave_delayed_until: None,
             leave_attempts: Vec::new(),
             accounts: SmallMap::new(),
@@ -193,6 +197,8 @@ impl Node {
             }
             Input::CutOff { hub, id, callbacks, tasks } => self.work_cut_off(&hub, id, callbacks, tasks),
             Input::Account { hub, is_open } => self.prepare_leave(&hub, is_open),
+            Input::ServiceOpen => self.has_open_service |= self.leaving.is_none(),
+            Input::ServiceEnded { time_left } => self.service_ended(time_left, effects),
             Input::Abandoned { hub } => self.instances_abandoned(&hub),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {
@@ -315,9 +321,13 @@ impl Node {
                 let opened = self.open_hub(*config, options, effects);
                 return effects.push(Effect::Reply { id, reply: Reply::Opened(opened) });
             }
-            Request::Leave { deadline } => return self.leave(id, self.now + deadline, effects),
+            Request::Leave { deadline } => {
+                // The caller may be the service itself.
+                self.stop_lingering(effects);
+                return self.leave(id, self.now + deadline, effects);
+            }
             Request::TryLeave { hub, deadline, guards_last_copies } => {
-                let attempt = LeaveAttempt::new(id, hub, self.now, deadline, guards_last_copies);
+                let attempt = LeaveAttempt::new(self, id, hub, deadline, guards_last_copies);
                 return self.leave_attempts.push(attempt);
             }
             Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
@@ -522,10 +532,10 @@ impl Node {
         let leaving = self
             .leaving
             .as_ref()
-            .filter(|leaving| !leaving.is_finished)
+            .filter(|leaving| !leaving.is_finished && !self.has_open_service)
             .map(|leaving| leaving.deadline);
         let closing = self.closing_hubs.values().map(|closing| closing.deadline).min();
-        let attempts = self.leave_attempts.iter().map(|attempt| attempt.waits_until).min();
+        let attempts = self.leave_attempts.iter().map(LeaveAttempt::decided_by).min();
         let search = self.founding_obstacles.as_ref().and_then(Obstacles::deadline);
         [self.detector.next_timeout(), hubs, leaving, self.leave_delayed_until, closing, attempts, search]
             .into_iter()

@@ -4,6 +4,7 @@ pub(crate) mod supervision;
 
 use crate::children::requests::finishing::FinishingInstances;
 use crate::config::{Migration, MoveSettings, Redundancy};
+use crate::driver::StopReason;
 use crate::id::{Member, NodeId, Token};
 use crate::membership::Membership;
 use crate::membership::peers::peer::Peer;
@@ -11,7 +12,7 @@ use crate::migration::InstanceRef;
 use crate::registry::{Key, Record, Registry, Row};
 use crate::site::supervision::Supervisor;
 use crate::sync::Synchronizer;
-use crate::wire::protocol::{Phase, RowState};
+use crate::wire::protocol::{Act, Phase, RowState};
 
 /// This node as a place where children run. The hub changes this state, and lends it to the deciding parts for reading.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -96,6 +97,24 @@ impl Site {
     pub(crate) fn expects_taker(&self) -> bool {
         let may_join = |peer: &Peer| matches!(peer.phase(), None | Some(Phase::Joining));
         self.has_taker() || self.peers.values().any(may_join)
+    }
+
+    /// Whether this node leaves, and no longer starts, stops or changes children.
+    pub(crate) fn refuses_requests(&self) -> bool {
+        self.phase == Phase::Leaving && !self.presence().lingers()
+    }
+
+    /// Whether a serving copy goes on despite an order to end: this node lingers, and no member would run the child.
+    pub(crate) fn lingers_with(&self, key: &Key, mine: &Row, act: &Act) -> bool {
+        if !self.presence().lingers() || mine.state != RowState::Running {
+            return false;
+        }
+
+        match act {
+            Act::End(why) => *why == StopReason::Leaving,
+            Act::Keep { yields: false } | Act::HandOver(..) => self.successor(key).is_none(),
+            _ => false,
+        }
     }
 
     /// Whether no copy of a child will serve again before this node has left.

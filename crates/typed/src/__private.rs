@@ -13,7 +13,7 @@ pub mod layer {
 /// The steps of a leave, for `process-hub-tcp` and for simulations.
 pub mod leaving {
     pub use crate::handle::leaving::error_of_ended;
-    pub use crate::handle::leaving::exit::leave_without_signals;
+    pub use crate::handle::leaving::exit::{ServiceEnd, leave_without_signals};
     pub use crate::handle::leaving::service::{close_service, fail_probes};
     #[cfg(feature = "signals")]
     pub use crate::handle::leaving::signals::{counted_signal, time_for_duplicates, urgent_signal};

@@ -280,7 +280,7 @@ impl NodeBuilder {
 
     /// After a signal and the [delay](Self::leave_delay), lets the service of [`run`](Self::run) go on for up to
     /// `grace`, so that a server can finish its open requests. [`stop_signal`](process_hub_typed::NodeHandle::stop_signal) completes
-    /// when the grace begins. The node leaves when the service returns, when `grace` has passed, or at a second signal.
+    /// when the grace begins. The children move meanwhile, and the node leaves when the service returns, when `grace` has passed, or at a second signal.
     /// Default: 10 s if the program awaits `stop_signal`. Otherwise zero, which drops the service at once.
     ///
     /// ```no_run

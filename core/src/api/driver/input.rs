@@ -187,6 +187,13 @@ pub enum Input {
     /// Opens the account of a leave ahead of a drain that prepares it, or discards that account because the node stays.
     #[doc(hidden)]
     Account { hub: HubId, is_open: bool },
+    /// The process stops, but its service still uses the node. Until [`Input::ServiceEnded`], an attempt to leave needs
+    /// a member that stays, and a leave does not end.
+    #[doc(hidden)]
+    ServiceOpen,
+    /// A leave that has begun beside the service has this much time from now on.
+    #[doc(hidden)]
+    ServiceEnded { time_left: core::time::Duration },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the

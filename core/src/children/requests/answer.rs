@@ -145,7 +145,7 @@ impl Requests {
     /// Queues the unprocessed children of an expired request, unless this node is leaving or locked: after a lock, a
     /// late stop could remove a newer start. A rollback names the exact starts to remove, so it always continues.
     fn queue_remainder(&mut self, site: &Site, number: RequestNumber) {
-        let continues = self.is_rolling_back(number) || (site.phase != Phase::Leaving && !site.quorum().is_locked());
+        let continues = self.is_rolling_back(number) || (!site.refuses_requests() && !site.quorum().is_locked());
         if continues && let Some(rest) = self.open.get(&number).and_then(OpenRequest::remainder) {
             self.insert_at_front(rest);
         }

@@ -57,7 +57,7 @@ pub(crate) struct MetadataChanges {
 /// Why this node cannot change a child's metadata, however long a request waits.
 fn refusal(site: &Site, key: &Key) -> Option<MetadataError> {
     // A child serves until it has moved, and can ask no other node. The leave waits for the acknowledgements.
-    if site.phase == Phase::Leaving && site.registry.own_row(key).is_none() {
+    if site.refuses_requests() && site.registry.own_row(key).is_none() {
         return Some(MetadataError::Leaving);
     }
     (site.phase != Phase::Joining && site.quorum().is_locked()).then(|| MetadataError::Locked(site.config().id.clone()))

@@ -50,7 +50,7 @@ impl Requests {
     }
 
     fn may_accept(&self, site: &Site, children: &[ChildSpec], open: usize) -> Result<(), StartError> {
-        if site.phase == Phase::Leaving {
+        if site.refuses_requests() {
             return Err(StartError::Leaving);
         }
         if site.quorum().is_locked() {

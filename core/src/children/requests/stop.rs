@@ -13,7 +13,6 @@ use crate::registry::{Dot, Key, Registry, Row};
 use crate::request::{ChildFailure, StartOutcome, Status, StopError, StopOptions, StopOutcome, StopResult};
 use crate::site::Site;
 use crate::step::Step;
-use crate::wire::protocol::Phase;
 
 type Dots = SmallVec<[Dot; 1]>;
 
@@ -54,10 +53,10 @@ impl Requests {
             return;
         }
 
-        let refused = match (site.phase, open_requests) {
-            (Phase::Leaving, _) => Some(StopError::Leaving),
+        let refused = match open_requests {
+            _ if site.refuses_requests() => Some(StopError::Leaving),
             _ if site.quorum().is_locked() => Some(StopError::Locked(site.config().id.clone())),
-            (_, open) if open >= limits::OPEN_REQUESTS => Some(StopError::Overloaded(open)),
+            open if open >= limits::OPEN_REQUESTS => Some(StopError::Overloaded(open)),
             _ => None,
         };
 

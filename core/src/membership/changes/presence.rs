@@ -64,6 +64,10 @@ impl Membership {
         self.presence.repeat_leave_intent(step, &self.topology);
     }
 
+    pub(crate) fn set_lingering(&mut self, lingers: bool) {
+        self.presence.set_lingering(lingers);
+    }
+
     pub(crate) fn send_goodbye(&mut self, outbox: &mut Outbox) {
         self.presence.note_goodbye_sent();
         outbox.set_phase(Phase::Leaving);

@@ -14,7 +14,7 @@ use crate::config::HubConfig;
 use crate::id::{HubId, Member, NodeId};
 use crate::membership::peers::flapping::BackOff;
 use crate::membership::peers::peer::Peer;
-use crate::membership::peers::takeover::LastCopies;
+use crate::membership::peers::takeover::{LastCopies, TakeoverAbility};
 use crate::membership::peers::{Peers, Presence, Topology};
 use crate::quorum::Quorum;
 use crate::quorum::margin::format_names;
@@ -254,6 +254,16 @@ impl Presence {
         let absent = margin.absent;
         let is_needed = !quorum.holds_with(staying.len());
         is_needed.then_some(NeededForQuorum { hub, needed, staying, leaving, unanswered, waiting, absent })
+    }
+
+    /// Whether a ready member takes children. Once this node wishes to leave, that member must have answered that it stays.
+    pub(crate) fn has_lasting_taker(&self, config: &HubConfig, peers: &Peers) -> bool {
+        let intent = self.departure.intent.as_ref();
+        peers.accepted().any(|peer| {
+            let stays = intent.is_none_or(|intent| intent.answers.get(&peer.member) == Some(&None));
+            let takes = matches!(peers.takeover_ability(config, &peer.member), TakeoverAbility::Able);
+            stays && takes && peer.phase() == Some(Phase::Ready)
+        })
     }
 
     fn has_ticket(&self, peer: &Peer) -> bool {

@@ -16,6 +16,14 @@ impl Presence {
         self.has_sent_goodbye = true;
     }
 
+    pub(crate) fn lingers(&self) -> bool {
+        self.lingers
+    }
+
+    pub(crate) fn set_lingering(&mut self, lingers: bool) {
+        self.lingers = lingers;
+    }
+
     /// Returns whether this node may begin to leave now.
     pub(crate) fn begin_leave(&mut self, topology: &Topology, quorum: &Quorum, outbox: &Outbox) -> bool {
         // Defer the leave while a joining node needs the list of children from this node. This node stays ready

@@ -52,6 +52,8 @@ pub(crate) struct Presence {
     has_withdrawn: bool,
     /// The node was asked to leave, but defers that while a joiner needs it.
     leave_deferred: bool,
+    /// Whether this leaving node stays a member and accepts requests, because its service still uses it.
+    lingers: bool,
     departure: departure::Departure,
     /// Whether this leaving node runs nothing any more, and has broadcast `Leaving` for the second time (see
     /// `send_goodbye`).
@@ -92,6 +94,7 @@ impl Presence {
             standoff: None,
             has_withdrawn: false,
             leave_deferred: false,
+            lingers: false,
             departure: departure::Departure::default(),
             has_sent_goodbye: false,
             lost_peer_while_leaving: false,

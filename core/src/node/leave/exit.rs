@@ -1,5 +1,8 @@
 //! The leave of a process that must end. The node waits while the others need it, and then leaves by force.
 //!
+//! While the process has an open service, the children move only to a member that stays, and the node forces nothing.
+//! The timeout counts once the driver has called [`Exit::service_ended`].
+//!
 //! The driver carries out one [`Action`] at a time, and answers with the [`Event`] that the action names.
 //! [`Event::Signal`] and [`Event::Forced`] may end any action early. The procedure is over once the node has left.
 
@@ -28,8 +31,8 @@ const MAX_OVERRUN: Duration = Duration::from_secs(2);
 pub struct Terms {
     /// How long the leave may take.
     pub timeout: Duration,
-    /// The part of the timeout that has passed already, as in a service's grace.
-    pub spent: Duration,
+    /// Whether a service still uses the node, to finish its open requests.
+    pub has_service: bool,
     /// The timeout's name in log lines.
     pub timeout_name: &'static str,
     /// How long load balancers need to switch. This time adds to the timeout.
@@ -45,6 +48,8 @@ pub enum Action {
     Look,
     /// Answer with [`Event::Done`] after this time.
     Sleep(Duration),
+    /// Answer with [`Event::Done`] after this time, or as soon as the service has ended.
+    AwaitService(Duration),
     /// Report the node as leaving, and answer with [`Event::Announced`].
     Announce,
     /// Begin no new work, and answer with [`Event::Done`] once the running work has ended.
@@ -88,6 +93,8 @@ pub struct Exit {
     terms: Terms,
     /// The instant from which the timeout counts. Waits that add to the timeout move it.
     began: Time,
+    /// The part of the timeout that the service has used.
+    spent: Duration,
     /// Since when the timeout stands still.
     paused_at: Option<Time>,
     stage: Stage,
@@ -106,6 +113,10 @@ enum Stage {
     /// Gives load balancers their time.
     Delaying,
     FinishingWork,
+    /// Tries to leave beside the service. A refusal only means that the children move after the service.
+    LeavingEarly,
+    /// Undoes the preparation of such a try.
+    Postponing,
     Leaving,
     /// Looks which quorums a forced leave will end.
     Forcing,
@@ -127,6 +138,7 @@ impl Exit {
         let exit = Self {
             terms,
             began: now,
+            spent: Duration::ZERO,
             paused_at: None,
             stage,
             is_forced,
@@ -147,6 +159,16 @@ impl Exit {
     #[must_use]
     pub fn ended_quorums(&self) -> &[HubId] {
         &self.ended_quorums
+    }
+
+    /// Notes the end of the service, which has used `spent` of the timeout. Returns the time that the leave has from now
+    /// on. The current action goes on, unless it is [`Action::AwaitService`].
+    pub fn service_ended(&mut self, now: Time, spent: Duration) -> Duration {
+        self.terms.has_service = false;
+        self.spent = spent;
+        self.began = now;
+        self.paused_at = self.paused_at.map(|_| now);
+        self.remaining(now)
     }
 
     /// Handles the answer to the last action, and returns the next action.
@@ -178,8 +200,9 @@ impl Exit {
             Stage::Delaying => self.balancers_switched(now),
             Stage::FinishingWork => self.try_leave(now),
             Stage::Retreating(wait) => self.enter(Stage::Deciding, Action::Sleep(wait)),
-            // The sleep between two tries has ended.
-            _ => Action::Look,
+            Stage::Postponing if self.terms.has_service => self.await_service(),
+            // The wait between two tries has ended.
+            _ => self.enter(Stage::Deciding, Action::Look),
         }
     }
 
@@ -187,6 +210,7 @@ impl Exit {
         match self.stage {
             Stage::Signalled(name) => self.hurry(now, name, situation),
             Stage::Forcing => self.force(now, situation.needed_by, false),
+            _ if self.terms.has_service && !situation.allows_early_leave() => self.await_service(),
             _ if situation.has_taker() => self.enter(Stage::Announcing, Action::Announce),
             // The node stays ready while it runs children that no other node could take. The attempt names the reason,
             // or lets the node go if all nodes are stopping.
@@ -217,12 +241,23 @@ impl Exit {
         self.try_leave(now)
     }
 
+    fn await_service(&mut self) -> Action {
+        self.enter(Stage::Deciding, Action::AwaitService(RETRY_INTERVAL))
+    }
+
     fn try_leave(&mut self, now: Time) -> Action {
+        if self.terms.has_service {
+            // This time paces the moves. The deadline is set when the service ends.
+            let span = self.remaining(now).max(time_to_move(self.terms.timeout));
+            return self.enter(Stage::LeavingEarly, Action::TryLeave(span));
+        }
+
         self.enter(Stage::Leaving, Action::TryLeave(self.remaining(now)))
     }
 
     fn refused(&mut self, now: Time, why: Stayed) -> Action {
         match why {
+            _ if self.stage == Stage::LeavingEarly => self.enter(Stage::Postponing, Action::Undo),
             // The attempt has waited for the quorum already.
             Stayed::Quorum(needed) => {
                 self.note_timeout();
@@ -292,7 +327,7 @@ impl Exit {
     }
 
     fn remaining(&self, now: Time) -> Duration {
-        self.terms.timeout.saturating_sub(self.terms.spent + now.since(self.began))
+        self.terms.timeout.saturating_sub(self.spent + now.since(self.began))
     }
 
     /// Waiting for activities and then for a quorum can use up part of the children's time.

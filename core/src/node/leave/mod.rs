@@ -9,6 +9,7 @@
 //! | wait for a turn | `node/attempts.rs` | whether the quorum and the children can do without the node |
 //! | | `membership/peers/departure.rs` | whether one hub's quorum needs the node, and the order of nodes that leave together |
 //! | move | `node/leaving.rs` | when a hub has left, and what happens at the deadline |
+//! | | `node/service.rs` | whether the node lingers, because its service still uses it |
 //! | | `membership/peers/leave.rs` | whether a joining node needs the registry from this node first |
 //! | | `migration/leaving.rs` | when the children stop waiting for successors, and their states are deposited |
 //! | | `placement/deposits.rs` | which member keeps a state |

@@ -518,6 +518,8 @@ impl Driver {
             #[cfg(feature = "streams")]
             Command::Datagram { hub, to, payload } => self.handle(now, Input::Datagram { hub, to, payload }),
             Command::CannotRun { hub, id, reason } => self.handle(now, Input::CannotRun { hub, id, reason }),
+            Command::ServiceOpen => self.handle(now, Input::ServiceOpen),
+            Command::ServiceEnded { time_left } => self.handle(now, Input::ServiceEnded { time_left }),
             Command::Account { hub, is_open } => self.handle(now, Input::Account { hub, is_open }),
             Command::Shutdown => self.stopping = true,
         }

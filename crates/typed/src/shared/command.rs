@@ -58,6 +58,10 @@ pub(crate) enum Command {
     CannotRun { hub: HubId, id: ChildId, reason: smol_str::SmolStr },
     /// Open or discard the account of a leave that a drain prepares.
     Account { hub: HubId, is_open: bool },
+    /// A leave waits for the service of this process.
+    ServiceOpen,
+    /// That service has ended, and the leave has this much time left.
+    ServiceEnded { time_left: std::time::Duration },
     /// Shut the node down at once.
     Shutdown,
 }

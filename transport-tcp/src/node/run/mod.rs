@@ -19,7 +19,8 @@ use std::thread;
 use std::time::Duration;
 
 use process_hub_typed::__private::leaving::{
-    close_service, counted_signal, error_of_ended, fail_probes, leave_now, time_for_duplicates, urgent_signal,
+    ServiceEnd, close_service, counted_signal, error_of_ended, fail_probes, leave_now, time_for_duplicates,
+    urgent_signal,
 };
 use process_hub_typed::NodeHandle;
 use process_hub_typed::leaving::{SignalLeaveError, Signals};
@@ -65,11 +66,11 @@ impl NodeBuilder {
     /// # The order of a stop
     /// A stop begins on SIGTERM, SIGHUP or ctrl-c, or when `service` returns or panics.
     ///
-    /// 1. The [probes](NodeHandle::is_stopping) fail.
-    /// 2. `service` goes on for the [`leave_delay`](Self::leave_delay).
+    /// 1. The [probes](NodeHandle::is_stopping) fail, and the children begin to move to a node that stays.
+    /// 2. `service` goes on for the [`leave_delay`](Self::leave_delay). It reaches the children wherever they run.
     /// 3. [`NodeHandle::stop_signal`] completes, and `service` gets its [`service_grace`](Self::service_grace) to
     ///    return. Then `service` is dropped at its current `await`. Spawned tasks and other threads go on.
-    /// 4. The node moves its children away and [leaves](crate::leave_on_signal), within the
+    /// 4. The node moves or ends its remaining children and [leaves](crate::leave_on_signal), within the
     ///    [`leave_timeout`](Self::leave_timeout).
     /// 5. `run` returns, or continues the panic of `service`.
     ///
@@ -84,13 +85,13 @@ impl NodeBuilder {
         E: From<StartError> + From<SignalLeaveError>,
     {
         // First, so that a signal during a slow start is no crash.
-        let mut signals = Signals::new();
+        let signals = Signals::new();
         let presence = Presence::begin();
         warn_of_missing_log();
 
         let (outcome, time_for_duplicates) = match self.start_for_run().await {
             Ok((node, times)) => {
-                let outcome = run_until_left(node.clone(), service, &mut signals, times).await;
+                let (signals, outcome) = run_until_left(node.clone(), service, signals, times).await;
                 (outcome, time_for_duplicates(&signals, &node))
             }
             Err(error) => (Ok(Err(error.into())), Duration::ZERO),
@@ -111,40 +112,50 @@ impl NodeBuilder {
 async fn run_until_left<E: From<SignalLeaveError>>(
     node: NodeHandle,
     service: impl AsyncFnOnce(NodeHandle) -> Result<(), E>,
-    signals: &mut Signals,
+    mut signals: Signals,
     times: StopTimes,
-) -> thread::Result<Result<(), E>> {
+) -> (Signals, thread::Result<Result<(), E>>) {
     let mut service = Service::new(async { service(node.clone()).await });
     let stop = tokio::select! {
         biased;
         () = node.closed() => None,
-        stop = serve(&node, &mut service, signals, times) => Some(stop),
+        stop = serve(&node, &mut service, &mut signals) => Some(stop),
     };
-    let served = service.end();
 
-    let left = match stop {
-        Some(Stop { why, grace_used }) => leave_now(signals, &node, why, times.timeout, grace_used).await,
-        None => Err(error_of_ended(&node)),
+    let (signals, left) = match stop {
+        Some(Stop { why, has_served }) => {
+            let closing = async {
+                let grace_used = tokio::select! {
+                    biased;
+                    () = node.closed() => Duration::ZERO,
+                    () = std::future::ready(()), if !has_served => Duration::ZERO,
+                    grace_used = close(&node, &mut service, &mut signals, times) => grace_used,
+                };
+                service.stop();
+                ServiceEnd { signals, grace_used }
+            };
+            leave_now(&node, why, times.timeout, closing).await
+        }
+        None => (signals, Err(error_of_ended(&node))),
     };
-    served.map(|served| served.and(left.map_err(E::from)))
+    (signals, service.end().map(|served| served.and(left.map_err(E::from))))
 }
 
-/// A stop whose service is over.
 struct Stop {
     why: &'static str,
-    grace_used: Duration,
+    /// Whether the service has begun at all.
+    has_served: bool,
 }
 
-/// Runs the service, and then the steps of the stop that precede the leave.
+/// Runs the service until a stop begins.
 async fn serve<E>(
     node: &NodeHandle,
     service: &mut Service<impl Future<Output = Result<(), E>>, E>,
     signals: &mut Signals,
-    times: StopTimes,
 ) -> Stop {
     // A node that was stopped while it started must not join its hubs, and no balancer knows it.
     if let Ok(why) = timeout(Duration::ZERO, counted_signal(signals, node)).await {
-        return Stop { why, grace_used: Duration::ZERO };
+        return Stop { why, has_served: false };
     }
 
     let why = tokio::select! {
@@ -155,6 +166,16 @@ async fn serve<E>(
 
     broken_log::silence_once_closed();
     fail_probes(node);
+    Stop { why, has_served: true }
+}
+
+/// Gives the service its delay and its grace, while the children move. Returns how much of the grace it has used.
+async fn close<E>(
+    node: &NodeHandle,
+    service: &mut Service<impl Future<Output = Result<(), E>>, E>,
+    signals: &mut Signals,
+    times: StopTimes,
+) -> Duration {
     let is_hurried = await_balancers(node, service, signals, times.delay).await.is_err();
 
     let awaits_stop = close_service(node);
@@ -165,7 +186,7 @@ async fn serve<E>(
     }
 
     // A service that has blocked its thread beyond its grace must not take the children's time.
-    Stop { why, grace_used: began.elapsed().min(grace) }
+    began.elapsed().min(grace)
 }
 
 /// A second signal has ended a wait.

@@ -30,6 +30,12 @@ impl<F: Future<Output = Result<(), E>>, E> Service<F, E> {
         }
     }
 
+    /// Drops the service if it still runs.
+    pub(super) fn stop(&mut self) {
+        let service = std::mem::replace(self, Self::Ended(Ok(Ok(()))));
+        *self = Self::Ended(service.end());
+    }
+
     /// Drops the service if it still runs. Returns its result, or its panic.
     pub(super) fn end(self) -> thread::Result<Result<(), E>> {
         match self {

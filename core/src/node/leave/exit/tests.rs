@@ -10,7 +10,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(15);
 const TERMS: Terms = Terms {
     timeout: TIMEOUT,
-    spent: Duration::ZERO,
+    has_service: false,
     timeout_name: "t",
     delay: Duration::from_secs(2),
     finishes_work: true,
@@ -125,14 +125,57 @@ fn without_a_taker_the_node_stays_ready_for_two_thirds() {
     ]);
 }
 
+fn beside_a_service() -> Exit {
+    Exit::begin(Time::ZERO, Terms { has_service: true, finishes_work: false, ..TERMS }, false).0
+}
+
+fn at(second: u32) -> Time {
+    Time::ZERO + second * SECOND
+}
+
+fn with_taker() -> Situation {
+    Situation { has_lasting_takers: true, ..Situation::default() }
+}
+
+#[test]
+fn the_children_move_beside_the_service_and_the_deadline_counts_from_its_end() {
+    let mut exit = beside_a_service();
+    assert_eq!(exit.step(at(0), Event::Looked(with_taker())), Action::Announce);
+    assert_eq!(exit.step(at(0), Event::Announced { is_polled: false }), try_leave(15));
+    assert_eq!(exit.service_ended(at(30), Duration::ZERO), TIMEOUT);
+}
+
+#[test]
+fn a_node_that_its_service_cannot_spare_waits_for_that_service_however_long() {
+    let needed = Event::Looked(Situation { needed_by: vec![hub()], ..with_taker() });
+    for situation in [usual(), no_taker(), needed] {
+        let mut exit = beside_a_service();
+        assert_eq!(exit.step(at(60), situation), Action::AwaitService(SECOND));
+        assert_eq!(exit.step(at(61), Event::Done), Action::Look);
+    }
+}
+
+#[test]
+fn a_refusal_beside_the_service_forces_nothing() {
+    let mut exit = beside_a_service();
+    exit.step(at(20), Event::Looked(with_taker()));
+    assert_eq!(exit.step(at(20), Event::Announced { is_polled: false }), try_leave(5));
+    assert_eq!(exit.step(at(20), quorum_refuses()), Action::Undo);
+    assert_eq!(exit.step(at(20), Event::Done), Action::AwaitService(SECOND));
+
+    exit.service_ended(at(21), Duration::ZERO);
+    assert_eq!(exit.step(at(21), Event::Done), Action::Look);
+    assert_eq!(exit.step(at(21), usual()), Action::Announce);
+    assert_eq!(exit.step(at(21), Event::Announced { is_polled: false }), try_leave(15));
+}
+
 #[test]
 fn a_service_that_has_used_up_two_thirds_leaves_no_time_to_wait_for_a_taker() {
-    let script = vec![
-        (0, no_taker(), try_leave(5)),
-        (0, children_refuse(), Action::Look),
-        (0, no_taker(), Action::Force { deadline: 5 * SECOND, hurries: false }),
-    ];
-    check_under(Terms { spent: 10 * SECOND, ..TERMS }, script);
+    let mut exit = beside_a_service();
+    assert_eq!(exit.service_ended(at(10), 10 * SECOND), 5 * SECOND);
+    assert_eq!(exit.step(at(10), no_taker()), try_leave(5));
+    assert_eq!(exit.step(at(10), children_refuse()), Action::Look);
+    assert_eq!(exit.step(at(10), no_taker()), Action::Force { deadline: 5 * SECOND, hurries: false });
 }
 
 #[test]

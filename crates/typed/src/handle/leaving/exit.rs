@@ -2,9 +2,11 @@
 //! when it leaves by force.
 
 use std::any::Any;
-use std::future::pending;
+use std::future::{pending, ready};
+use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use process_hub_core::__private::leave::exit::{Action, Event, Exit, Terms};
 use process_hub_core::__private::leave::time_to_wait;
@@ -14,6 +16,7 @@ use super::{OneRequest, Options, SignalLeaveError, StopRequests, error_of_ended,
 use crate::layer::{Extension, Layer};
 use crate::runtime::BoxFuture;
 use crate::runtime::wait::unless;
+use crate::shared::Command;
 use crate::{Hub, HubId, LeaveError, NodeHandle};
 
 /// Leaves now, as `leave_on_signal` with this timeout does after one signal. Only for simulations.
@@ -39,26 +42,44 @@ pub(super) async fn run_until_left(
     let node = &options.node;
     log_needed_time(&options);
 
-    match unless(unless(&mut forced, signals.next(node)), node.closed()).await {
-        Err(Ok(signal)) => leave(&options, signal, &mut signals, Some(forced)).await,
-        Err(Err(reason)) => leave(&options, reason, &mut signals, None).await,
-        Ok(()) => Err(error_of_ended(node)),
-    }
+    let (why, forced) = match unless(unless(&mut forced, signals.next(node)), node.closed()).await {
+        Err(Ok(signal)) => (signal, Some(forced)),
+        Err(Err(reason)) => (reason, None),
+        Ok(()) => return Err(error_of_ended(node)),
+    };
+
+    let no_service = ready(ServiceEnd { signals, grace_used: Duration::ZERO });
+    leave(&options, why, no_service, forced).await.1
 }
 
-/// Leaves for the reason `why`. `forced` completes when the program forces the leave, and is `None` if it has done so.
-pub(super) async fn leave(
+/// The end of a service that has finished its open requests beside a leave.
+#[derive(Debug)]
+pub struct ServiceEnd<S> {
+    /// The service has had the signals so far, since a second one ends its grace.
+    pub signals: S,
+    /// Counts towards a timeout that the program has set.
+    pub grace_used: Duration,
+}
+
+/// Leaves for the reason `why`, and runs `service` to its end meanwhile. `forced` completes when the program forces the
+/// leave, and is `None` if it has done so.
+pub(super) async fn leave<S: StopRequests>(
     options: &Options,
     why: &'static str,
-    signals: &mut impl StopRequests,
+    service: impl Future<Output = ServiceEnd<S>>,
     mut forced: Option<BoxFuture<&'static str>>,
-) -> Result<(), SignalLeaveError> {
+) -> (S, Result<(), SignalLeaveError>) {
     let node = &options.node;
+    let mut service = pin!(service);
+    let mut signals = service.as_mut().now_or_never().map(|end| end.signals);
+    if signals.is_none() {
+        report(node, Command::ServiceOpen).await;
+    }
     crate::log::info!(why, "leaving: children move to other nodes, or end");
 
     let terms = Terms {
         timeout: options.timeout,
-        spent: options.spent,
+        has_service: signals.is_none(),
         timeout_name: options.timeout_name,
         delay: options.delay,
         finishes_work: !options.has_custom_timeout,
@@ -72,14 +93,43 @@ pub(super) async fn leave(
             forced = None;
         }
 
-        // An action that is over wins against an interruption.
-        let event = match unless(preparations.carry_out(action), interruption(node, signals, &mut forced)).await {
-            Ok(interruption) => interruption,
-            Err(Some(answer)) => answer,
-            Err(None) => return conclude(node, exit.ended_quorums()),
+        let awaits_service = matches!(action, Action::AwaitService(_));
+        let mut work = pin!(preparations.carry_out(action));
+        let event = loop {
+            // An action that is over wins against an interruption.
+            if let Some(signals) = &mut signals {
+                let interrupted = unless(work.as_mut(), interruption(node, signals, &mut forced)).await;
+                break interrupted.map_or_else(|answer| answer, Some);
+            }
+
+            let end = match unless(work.as_mut(), service.as_mut()).await {
+                Ok(end) => end,
+                Err(answer) => break answer,
+            };
+            signals = Some(end.signals);
+
+            let spent = if options.has_custom_timeout { end.grace_used } else { Duration::ZERO };
+            let time_left = exit.service_ended(node.shared().runtime.now(), spent);
+            report(node, Command::ServiceEnded { time_left }).await;
+            if awaits_service {
+                break Some(Event::Done);
+            }
         };
+
+        let Some(event) = event else { break };
         action = exit.step(node.shared().runtime.now(), event);
     }
+
+    let signals = match signals {
+        Some(signals) => signals,
+        None => service.await.signals,
+    };
+    (signals, conclude(node, exit.ended_quorums()))
+}
+
+async fn report(node: &NodeHandle, fact: Command) {
+    // The next action finds that the node has ended.
+    let _ = node.shared().commands.send(fact).await;
 }
 
 /// Waits for a further signal, or for the program to force the leave.
@@ -134,7 +184,7 @@ impl Preparations<'_> {
         let node = &self.options.node;
         match action {
             Action::Look => node.leave_situation().await.ok().map(Event::Looked),
-            Action::Sleep(span) => {
+            Action::Sleep(span) | Action::AwaitService(span) => {
                 node.clock().sleep(span).await;
                 Some(Event::Done)
             }

@@ -99,8 +99,6 @@ struct Options {
     timeout: Duration,
     /// Whether the program has set the timeout, which then includes the wait for running attempts.
     has_custom_timeout: bool,
-    /// The part of the timeout that has passed before the leave.
-    spent: Duration,
     /// The timeout's name in log lines.
     timeout_name: &'static str,
     delay: Duration,
@@ -114,7 +112,6 @@ impl Options {
             node: node.clone(),
             timeout: Duration::from_secs(15),
             has_custom_timeout: false,
-            spent: Duration::ZERO,
             timeout_name: "the leave's timeout",
             delay: Duration::from_secs(2),
             readiness_probes: None,
@@ -178,25 +175,23 @@ impl Signals {
     }
 }
 
-/// Leaves for the reason `why`, without waiting for a first signal. `spent` counts towards a `timeout` that is given.
-/// Only for `process-hub-tcp`.
+/// Leaves for the reason `why`, without waiting for a first signal. The children move while `service` runs, which must
+/// end if the node does. Only for `process-hub-tcp`.
 #[cfg(feature = "signals")]
 pub async fn leave_now(
-    signals: &mut Signals,
     node: &NodeHandle,
     why: &'static str,
     timeout: Option<Duration>,
-    spent: Duration,
-) -> Result<(), SignalLeaveError> {
+    service: impl Future<Output = exit::ServiceEnd<Signals>>,
+) -> (Signals, Result<(), SignalLeaveError>) {
     let mut options = Options::new(node);
     if let Some(timeout) = timeout {
         options.timeout = timeout;
         options.has_custom_timeout = true;
-        options.spent = spent;
     }
 
     exit::log_needed_time(&options);
-    exit::leave(&options, why, signals, Some(Box::pin(std::future::pending()))).await
+    exit::leave(&options, why, service, Some(Box::pin(std::future::pending()))).await
 }
 
 #[cfg(feature = "signals")]
