@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use process_hub::__private::leaving::leave_without_signals;
 use process_hub::prelude::*;
 use process_hub::{ChildRef, Migration, ServeCause};
 use process_hub_madsim::{Cluster, Simulation};
@@ -187,4 +188,53 @@ fn the_stop_of_a_failed_successor_does_not_wait_for_the_frozen_predecessor() {
         assert_eq!(room(&cluster, owner).with_timeout(2 * SECOND).call(0).await, Ok(7));
         set_trouble(&cluster, Trouble::default());
     });
+}
+
+/// Node 0 leaves, while node 1 has just fallen silent, and no successor can start on any node.
+async fn leave_beside_a_silent_member(cluster: &Cluster, timeout: Duration) {
+    cluster.sleep(15 * SECOND).await;
+    let leaver = cluster.hub(0);
+    let mut rooms = Vec::new();
+    for number in 0..400 * cluster.size() {
+        let room = leaver.get_or_start::<Room>(format!("room{number}"), ()).await.unwrap();
+        if leaver.child(room.id()).pid().unwrap().node == leaver.member().node {
+            room.call(7).await.unwrap();
+            rooms.push(room.id().clone());
+        }
+    }
+
+    let hang = if std::env::var("HANG").is_ok() { 60 * SECOND } else { Duration::ZERO };
+    set_trouble(cluster, Trouble { begin_serving_takes: hang, ..Trouble::default() });
+    cluster.isolate(&[1]);
+    let began = madsim::time::Instant::now();
+    let left = leave_without_signals(&cluster.node(0), timeout).await;
+    println!("PROBE {timeout:?} {left:?} after {:?}", began.elapsed());
+    assert_eq!(left, Ok(()));
+
+    cluster.sleep(SECOND).await;
+    cluster.kill(0);
+    cluster.kill(1);
+    set_trouble(cluster, Trouble::default());
+    cluster.sleep(hang + 30 * SECOND).await;
+    for id in rooms {
+        assert_eq!(cluster.hub(2).child_ref::<Room>(id.as_str()).unwrap().call(0).await, Ok(7), "{id}");
+    }
+}
+
+/// The manual names these timeouts.
+#[test]
+fn the_shortest_safe_timeout_outlasts_a_silent_member() {
+    let probe = std::env::var("PROBE").unwrap_or_default();
+    let (partition, seconds) = probe.split_once(' ').unwrap_or(("divergence", "15"));
+    let seconds: u32 = seconds.parse().unwrap();
+    let simulation = if partition == "divergence" {
+        simulation().nodes(3)
+    } else {
+        simulation()
+            .nodes(5)
+            .hub(|config| config.set("partition", "majority:5").unwrap())
+    };
+    simulation
+        .shrink_runs(0)
+        .run(move |cluster| async move { leave_beside_a_silent_member(&cluster, seconds * SECOND).await });
 }
