@@ -75,7 +75,7 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 
 use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
-use process_hub_core::id::Token;
+use process_hub_core::id::{ChildId, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
 
@@ -275,18 +275,23 @@ fn end<C: Child>(alive: Option<LiveInstance<C>>, reason: ExitReason) {
     let hub = ctx.hub().clone();
     let sequence = ctx.sequence();
     let tasks = ctx.tasks_ended();
+    let id = ctx.id().clone();
 
     // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
     drop_guarded(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
 
     let child_panic = drop_guarded(&hub, child);
     let context_panic = drop_guarded(&hub, ctx);
-    let reason = match (child_panic.or(context_panic), reason) {
-        // A panic in `drop` does not turn a requested stop or a kill into a failure.
-        (_, reason @ (ExitReason::Shutdown | ExitReason::Killed)) | (None, reason) => reason,
-        (Some(text), _) => ExitReason::Error(text),
-    };
+    if let Some(text) = child_panic.or(context_panic) {
+        log_late_panic(&hub, &id, &text);
+    }
     report_end(&hub, sequence, tasks, ChildEvent::Exited { reason });
+}
+
+/// Logs a panic in `stop` or `drop`. The first reason for the end stands: a finished job must not run again, and a
+/// stopped child may be continuing elsewhere.
+fn log_late_panic(hub: &Hub, id: &ChildId, error: &str) {
+    crate::log::error!(hub = %hub.id(), %id, error, "a child panicked as it ended");
 }
 
 /// Reports the end of an instance once its spawned tasks have ended, too.
@@ -502,7 +507,6 @@ impl<C: Child> LiveInstance<C> {
 /// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
     belongings::report_left_behind(ctx, mailbox, &cause);
-    let is_requested = matches!(cause, StopCause::Told(_));
     let reason = match &cause {
         StopCause::Told(_) => ExitReason::Shutdown,
         StopCause::Done => ExitReason::Normal,
@@ -516,9 +520,8 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
     let interruption = guarded(mailbox, last).await.err();
     match outcome(ctx, interruption) {
         Outcome::Done => Outcome::Ended(reason),
-        // A panic in `stop` does not turn a requested stop into a failure: the child may be continuing elsewhere.
-        Outcome::Ended(ExitReason::Error(error)) if is_requested => {
-            crate::log::error!(hub = %ctx.hub().id(), id = %ctx.id(), error = error.to_string(), "a child panicked as it ended");
+        Outcome::Ended(ExitReason::Error(error)) => {
+            log_late_panic(ctx.hub(), ctx.id(), &error);
             Outcome::Ended(reason)
         }
         ended => ended,

@@ -5,6 +5,7 @@ mod background;
 mod blocked;
 mod casts;
 mod ends;
+mod first_reason;
 mod kind_defaults;
 mod mailboxes;
 mod overflow;
