@@ -225,6 +225,7 @@ impl Hub {
                 self.requests.stop(step, &self.site, id, ids, options, self.open_requests())
             }
             Request::Call { .. } | Request::Cast { .. } | Request::Send { .. } => {
+                self.broadcast_restarts(step);
                 self.with_routes(|calls, routes| calls.request(step, routes, id, request));
             }
             Request::Monitor { id: child, pid, .. } => self.monitors.open(step, &self.site.registry, id, &child, pid),

@@ -21,7 +21,7 @@ const NODE_IS_FULL: &str = "this node runs 1,048,576 children, which is as many 
 
 impl Hub {
     /// Starts an instance from the child's winning start, as `act` specifies, and returns its sequence number. Its row
-    /// is broadcast when it is up, or before this node announces its next view. A restart's row is broadcast at once.
+    /// is broadcast when it is up, or before this node announces its next view. A restart's row does not wait.
     pub(super) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.site.registry.record(key)?;
         let winner = record.winner()?;
@@ -66,6 +66,7 @@ impl Hub {
         if reserved.is_some() {
             // The published row says that no instance runs. A watcher that this instance calls must know better.
             self.publish_row(key);
+            self.outbox.note_restart();
         }
 
         step.queue_start(Effect::Start { hub: self.site.config().id.clone(), spec, pid, token, role, standby });

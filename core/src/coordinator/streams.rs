@@ -113,6 +113,21 @@ impl Hub {
         sync.flush(step, &own, peers, outbox);
     }
 
+    /// Whether the row of a restarted instance waits for the next broadcast.
+    pub(crate) fn has_unsent_restart(&self) -> bool {
+        self.outbox.has_restart()
+    }
+
+    /// Keeps a local sender's message behind the news of a restart, however long the next broadcast would wait. The
+    /// sender may be the new instance. A watcher that it calls would otherwise renew its watch of the old instance, and
+    /// then report that one's end.
+    pub(super) fn broadcast_restarts(&mut self, step: &mut Step<'_>) {
+        if self.has_unsent_restart() {
+            let (sync, own, peers, outbox) = self.split_stream_state();
+            sync.broadcast(step, &own, peers, outbox);
+        }
+    }
+
     /// Splits the hub for the streams, which change each peer's channel while they read the rest.
     pub(super) fn split_stream_state(&mut self) -> (&mut Synchronizer, StreamedState<'_>, &mut Peers, &mut Outbox) {
         let Site { membership, registry, sync, supervisor, .. } = &mut self.site;

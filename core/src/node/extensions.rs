@@ -71,6 +71,8 @@ impl NodeExt for Node {
 #[allow(missing_docs, reason = "the private methods have them")]
 pub trait HubExt {
     #[must_use]
+    fn has_unsent_restart(&self) -> bool;
+    #[must_use]
     fn keeps_messages_for(&self, id: &ChildId) -> bool;
     #[must_use]
     fn local_instance(&self, id: &ChildId) -> Option<u64>;
@@ -92,6 +94,11 @@ pub trait HubExt {
 }
 
 impl HubExt for Hub {
+    #[inline]
+    fn has_unsent_restart(&self) -> bool {
+        Hub::has_unsent_restart(self)
+    }
+
     #[inline]
     fn keeps_messages_for(&self, id: &ChildId) -> bool {
         Hub::keeps_messages_for(self, id)

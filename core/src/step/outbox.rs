@@ -107,6 +107,7 @@ pub(crate) struct Outbox {
     op: u64,
     last_stop_op: u64,
     is_awaited: bool,
+    has_restart: bool,
 }
 
 impl Outbox {
@@ -122,6 +123,7 @@ impl Outbox {
             op: 0,
             last_stop_op: 0,
             is_awaited: false,
+            has_restart: false,
         }
     }
 
@@ -303,6 +305,7 @@ impl Outbox {
         self.close_batch();
         self.closed_bytes = 0;
         self.is_awaited = false;
+        self.has_restart = false;
         mem::take(&mut self.closed_batches)
     }
 
@@ -354,6 +357,15 @@ impl Outbox {
 
     pub(crate) fn is_awaited(&self) -> bool {
         self.is_awaited
+    }
+
+    /// Records that the next broadcast has the row of a restarted instance.
+    pub(crate) fn note_restart(&mut self) {
+        self.has_restart = true;
+    }
+
+    pub(crate) fn has_restart(&self) -> bool {
+        self.has_restart
     }
 
     /// Advances the operation number. The caller then adds the change.

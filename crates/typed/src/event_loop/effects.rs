@@ -86,6 +86,7 @@ impl Driver {
                 if let Some(hub) = self.children.hub(&hub) {
                     hub.shared().remote.close_route(&spec.id);
                 }
+                self.hold_calls_behind_restart(&hub);
                 self.start_instance(hub, spec, pid, token, role, standby)
             }
             Effect::Stop { hub, id, sequence, why, deadline } => {
@@ -137,6 +138,20 @@ impl Driver {
                 crate::log::error!(effect = ?other, "the driver does not know this effect of the core")
             }
         }
+    }
+
+    /// Sends a new instance's calls through the core, which keeps them behind the news of the restart.
+    fn hold_calls_behind_restart(&mut self, id: &HubId) {
+        if self.node.hub(id).is_some_and(HubExt::has_unsent_restart)
+            && let Some(hub) = self.children.hub(id)
+        {
+            self.restart_holds.insert(id.clone(), hub.shared().remote.hold_all_calls());
+        }
+    }
+
+    pub(super) fn release_restart_holds(&mut self) {
+        self.restart_holds
+            .retain(|id, _| self.node.hub(id).is_some_and(HubExt::has_unsent_restart));
     }
 
     fn start_instance(&mut self, hub: HubId, spec: Arc<ChildSpec>, pid: Pid, token: Token, role: Role, standby: bool) {

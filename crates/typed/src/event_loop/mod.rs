@@ -43,7 +43,7 @@ mod reporting;
 mod spawn;
 mod step;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem::take;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,6 +74,7 @@ use crate::event_loop::reporting::missing_peers::MissingPeers;
 use crate::event_loop::reporting::quorum::QuorumMonitor;
 use crate::event_loop::reporting::settings::SettingsMonitor;
 use crate::event_loop::step::CallCaches;
+use crate::instance::direct::Ticket;
 use crate::links::{ListenGuard, Opened, SessionEvent};
 use crate::record::Recorder;
 use crate::runtime::wait::yield_now;
@@ -118,6 +119,8 @@ struct Driver {
     follow_ups: VecDeque<Input>,
     // The instances that received a message in the current step. Direct routes to them may open after the step.
     delivered_to: Vec<(HubId, u64)>,
+    // The hubs whose calls take no shortcut, because the core has yet to broadcast a restart.
+    restart_holds: BTreeMap<HubId, Ticket>,
     unseen_children: UnseenChildren,
     // When the driver last checked timers and links, or last woke up.
     maintained_at: Time,
@@ -201,6 +204,7 @@ impl Driver {
             effects: Effects::new(),
             follow_ups: VecDeque::new(),
             delivered_to: Vec::new(),
+            restart_holds: BTreeMap::new(),
             unseen_children: UnseenChildren::default(),
             maintained_at: Time::ZERO,
             liveness_reported_at: Time::ZERO,
@@ -293,6 +297,7 @@ impl Driver {
         self.report_live_peers(now);
         self.continue_restores(now);
         self.tick(now);
+        self.release_restart_holds();
         self.maintain_shortcuts(now);
         self.links.flush();
 

@@ -382,6 +382,33 @@ async fn a_room_keeps_the_guests_that_restart_and_enter_again() {
     assert_eq!(room.call(Visit::Count).await, Ok(0));
 }
 
+/// A node paces its broadcasts, so after a few restarts in a row the news of the next one waits. In actor-ts (see its
+/// issue 1380), the same hazard is a report about a predecessor that reaches the watcher of its successor.
+#[tokio::test(start_paused = true)]
+async fn a_restarted_guest_does_not_overtake_the_news_of_its_restart() {
+    let config = HubConfig { migration: Migration::hot_swap(), ..config() };
+    let nodes = cluster_of::<Member>(&Network::default(), 2, config).await;
+    let room = nodes[0].1.get_or_start::<Member>("room", ()).await.unwrap();
+    let (_, far) = nodes
+        .iter()
+        .find(|(_, hub)| hub.member().node != room.pid().unwrap().node)
+        .unwrap();
+
+    let mut guests = Vec::new();
+    for number in 0..60 {
+        guests.push(far.get_or_start::<Member>(format!("guest{number}"), ()).await.unwrap());
+    }
+
+    for round in 0..3 {
+        for guest in &guests {
+            guest.call(Visit::Panic).await.unwrap_err();
+        }
+
+        sleep(SECOND * 30).await;
+        assert_eq!(room.call(Visit::Count).await, Ok(60), "round {round}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_room_keeps_the_guests_that_are_started_again_or_taken_over() {
     let (nodes, room, guests) = room_with_ten_guests().await;

@@ -15,7 +15,8 @@
 //! | soon after each of these | [`Node::lend`](crate::__private::NodeExt::lend) |
 //! | when a view changes, or the node lends no more | [`Shortcut::close`], and a last recall |
 //!
-//! The driver also keeps the order. It offers a message only if no earlier one is still on its way to the core.
+//! The driver also keeps the order. It offers a message only if no earlier one is still on its way to the core. It
+//! offers no call while the hub [has an unsent restart](crate::__private::HubExt::has_unsent_restart).
 
 mod concern;
 mod loan;

@@ -30,6 +30,8 @@ pub(crate) struct Remote {
     shortcuts: RwLock<LiteMap<LinkId, Arc<SharedShortcut>>>,
     /// Counts the tickets of [`Remote::hold_replies`].
     reply_tickets: Arc<()>,
+    /// Counts the tickets of [`Remote::hold_all_calls`].
+    hub_tickets: Arc<()>,
 }
 
 #[derive(Default)]
@@ -66,6 +68,7 @@ impl Remote {
             has_routes: AtomicBool::new(false),
             shortcuts: RwLock::default(),
             reply_tickets: Arc::default(),
+            hub_tickets: Arc::default(),
         }
     }
 
@@ -73,6 +76,11 @@ impl Remote {
     /// is on its way there.
     pub(crate) fn hold_calls(&self, id: &ChildId) -> Ticket {
         Ticket { _ref_count: self.shard(id).1.call_tickets.clone() }
+    }
+
+    /// Makes all calls go through the driver while the ticket exists, so that they stay behind the news of a restart.
+    pub(crate) fn hold_all_calls(&self) -> Ticket {
+        Ticket { _ref_count: self.hub_tickets.clone() }
     }
 
     /// Makes replies go through the driver while the ticket exists, so that they stay behind an instance's report.
@@ -171,7 +179,8 @@ impl HubShared {
         let Route { kind, copy, shortcut, .. } = routes.find(hash, |route| route.id == *to.id())?;
         let now = self.node.runtime.now();
         let is_other_kind = options.kind.as_ref().is_some_and(|expected| expected != kind);
-        if is_other_kind || has_tickets(&shard.call_tickets) || now >= self.routes.usable_until() {
+        let is_held = has_tickets(&shard.call_tickets) || has_tickets(&self.remote.hub_tickets);
+        if is_other_kind || is_held || now >= self.routes.usable_until() {
             return None;
         }
 
