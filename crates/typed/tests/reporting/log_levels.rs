@@ -49,6 +49,34 @@ async fn a_lost_node_is_a_warning_that_counts_its_children() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_count_of_a_lost_node_leaves_shards_out() {
+    const LABEL: &str = "store:one:counter";
+
+    let mut nodes = running(&Network::default(), 30).await;
+    let (lost, hub) = nodes.remove(2);
+    let share = hub.children().local().running().len();
+
+    hub.operator().set_labels([LABEL].into_iter().collect()).await.unwrap();
+    sleep(SECOND).await;
+    let shard = |at| {
+        ChildSpec::of::<Counter>(format!("counter.shard.{at}"), 0)
+            .unwrap()
+            .requires([LABEL])
+    };
+    hub.start_children((0..8).map(shard)).await.unwrap();
+    hub.stop_child("counter.shard.0".parse::<process_hub_typed::ChildId>().unwrap())
+        .await
+        .unwrap()
+        .unwrap();
+    sleep(SECOND).await;
+    assert_eq!(hub.children().local().running().len(), share + 7);
+
+    lost.shutdown().await;
+    sleep(10 * SECOND).await;
+    assert_eq!(findings(&nodes[0].1), [format!("the hub has lost n3, which ran {share} children")]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_survivors_log_a_leave_and_the_new_size() {
     let mut nodes = running(&Network::default(), 30).await;
     nodes.remove(2).0.leave(10 * SECOND).await.unwrap();

@@ -6,6 +6,7 @@ use process_hub_core::id::ChildId;
 use process_hub_core::steering::{Explanation, Obstacle, Rule, SteerError};
 use smol_str::format_smolstr;
 
+use crate::child::shards::is_shard;
 use crate::shared::{Hub, OnBlocked};
 
 /// The maximum number of blocked instances that are logged individually. A higher number suggests an overloaded
@@ -19,15 +20,32 @@ pub(super) struct BlockedInstances(BTreeMap<u64, ChildId>);
 impl BlockedInstances {
     pub(super) fn insert(&mut self, hub: &Hub, sequence: u64, id: ChildId) {
         hub.shared().node.stats.children_blocked.increment();
-        let blocked = self.0.len() + 1;
-        if blocked <= MAX_LOGGED || blocked.is_power_of_two() {
+        let shard = hub
+            .shared()
+            .view
+            .declared(&id)
+            .map(|(spec, _)| spec)
+            .filter(|spec| is_shard(spec));
+        self.0.insert(sequence, id.clone());
+
+        let blocked = self.0.len();
+        if blocked > MAX_LOGGED && !blocked.is_power_of_two() {
+            return;
+        }
+
+        // An operator knows durable children by their kind, and cannot look a shard's name up.
+        if let Some(shard) = shard {
+            crate::log::error!(
+                hub = %hub.id(), kind = %shard.kind, sequence,
+                "a durable child blocks its thread, or the runtime is overloaded. Move blocking work to an activity"
+            );
+        } else {
             crate::log::error!(
                 hub = %hub.id(), %id, sequence, blocked,
                 "a child blocks its thread, or the runtime is overloaded: it has not ended in time, and {}. Move blocking work to a thread of its own",
                 consequence(hub)
             );
         }
-        self.0.insert(sequence, id);
     }
 
     /// Records that an instance's task has ended, and logs that if it was blocked.

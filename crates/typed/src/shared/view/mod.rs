@@ -23,6 +23,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use table::Table;
 
+use crate::child::shards::is_shard;
+
 pub use lookup::{ChildList, ChildLookup};
 pub use page::{RegistryPage, RegistryRow};
 
@@ -97,6 +99,8 @@ struct MemberCell {
     is_alive: AtomicBool,
     /// The number of copies on the member. Counting on demand would block the driver while all rows are read.
     copy_count: AtomicUsize,
+    /// How many of those copies are shards.
+    shard_count: AtomicUsize,
 }
 
 impl ReadView {
@@ -178,13 +182,13 @@ impl ReadView {
 
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         let Some(old) = shard.get_mut(hash, id) else {
-            update_copy_counts(&[], &new.copies);
+            update_counts(None, Some(&new));
             let new_spec = new.spec.clone();
             shard.insert(hash, new);
             return RowChange { came_from: None, new_spec };
         };
 
-        update_copy_counts(&old.copies, &new.copies);
+        update_counts(Some(old), Some(&new));
         let is_known = old.spec.as_ref().map(Arc::as_ptr) == new.spec.as_ref().map(Arc::as_ptr);
         let new_spec = if is_known { None } else { new.spec.clone() };
         let came_from = new.succeed(old, &self.local, self.wanted_copies.load(Ordering::Relaxed));
@@ -195,7 +199,7 @@ impl ReadView {
     fn remove(&self, hash: u64, id: &ChildId) {
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
         if let Some(old) = shard.get(hash, id) {
-            update_copy_counts(&old.copies, &[]);
+            update_counts(Some(old), None);
             shard.remove(id, |id| self.hash(id));
         }
     }
@@ -284,6 +288,7 @@ impl ReadView {
             member: pid.member(),
             is_alive: AtomicBool::new(true),
             copy_count: AtomicUsize::new(0),
+            shard_count: AtomicUsize::new(0),
         });
         cells.insert(key, cell.clone());
         cell
@@ -438,6 +443,13 @@ impl ReadView {
         counts.filter(|(_, count)| *count > 0).collect()
     }
 
+    /// The number of running shards on a member.
+    pub(crate) fn shard_count(&self, member: &Member) -> usize {
+        let cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
+        let cell = cells.get(&(member.boot, member.node.clone()));
+        cell.map_or(0, |cell| cell.shard_count.load(Ordering::Relaxed))
+    }
+
     pub(crate) fn len(&self) -> usize {
         self.shards
             .iter()
@@ -486,10 +498,22 @@ impl ReadView {
     }
 }
 
-/// Updates the members' copy counts when `new` replaces `old`. A member with a copy in both rows is not touched, so
+/// Updates the members' counts when `new` replaces `old`.
+#[inline]
+fn update_counts(old: Option<&Row>, new: Option<&Row>) {
+    fn copies(row: Option<&Row>) -> &[PlacedCopy] {
+        row.map_or(&[], |row| &row.copies)
+    }
+    let has_shard = |row: &&Row| row.spec.as_deref().is_some_and(is_shard);
+
+    update_count(copies(old), copies(new), |cell| &cell.copy_count);
+    update_count(copies(old.filter(has_shard)), copies(new.filter(has_shard)), |cell| &cell.shard_count);
+}
+
+/// Updates one count of each member when `new` replaces `old`. A member with a copy in both rows is not touched, so
 /// readers never see its count flicker.
 #[inline]
-fn update_copy_counts(old: &[PlacedCopy], new: &[PlacedCopy]) {
+fn update_count(old: &[PlacedCopy], new: &[PlacedCopy], count: impl Fn(&MemberCell) -> &AtomicUsize) {
     // Whether this is the member's first live copy in `copies`, and `others` has none.
     let is_exclusive = |at: usize, copies: &[PlacedCopy], others: &[PlacedCopy]| {
         let placed = &copies[at];
@@ -499,12 +523,12 @@ fn update_copy_counts(old: &[PlacedCopy], new: &[PlacedCopy]) {
 
     for (at, placed) in old.iter().enumerate() {
         if is_exclusive(at, old, new) {
-            placed.member.copy_count.fetch_sub(1, Ordering::Relaxed);
+            count(&placed.member).fetch_sub(1, Ordering::Relaxed);
         }
     }
     for (at, placed) in new.iter().enumerate() {
         if is_exclusive(at, new, old) {
-            placed.member.copy_count.fetch_add(1, Ordering::Relaxed);
+            count(&placed.member).fetch_add(1, Ordering::Relaxed);
         }
     }
 }

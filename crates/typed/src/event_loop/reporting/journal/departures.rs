@@ -39,14 +39,16 @@ impl Departures {
         let instances = shared.view.copy_counts();
         for (member, phase) in gone {
             let node = &member.node;
-            let children = instances.get(&member).copied().unwrap_or(0);
+            let copies = instances.get(&member).copied().unwrap_or(0);
 
             // A leaving member that still had instances has not finished its leave.
-            if phase != Phase::Ready && children == 0 {
+            if phase != Phase::Ready && copies == 0 {
                 crate::log::info!(%hub, %node, nodes, "a node has left the hub");
                 continue;
             }
 
+            // An operator has started no shard, and `ls` lists none.
+            let children = copies.saturating_sub(shared.view.shard_count(&member));
             crate::log::warn!(
                 %hub, %node, nodes, children,
                 "the hub has lost a node, which has crashed, stalled or been cut off: its children restart on other \
