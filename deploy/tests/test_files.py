@@ -134,6 +134,15 @@ class Files(unittest.TestCase):
         for version in ["1.34.0", "v1.34.3-eks-1"]:
             self.assertNotIn("successThreshold", render({}, f"--kube-version={version}"))
 
+    def test_a_value_decides_the_wait_of_the_probe_where_helm_cannot_see_the_cluster(self) -> None:
+        self.assertIn(" successThreshold: 16\n", render({"probeWaits": True}, "--kube-version=1.35.0"))
+        self.assertNotIn("successThreshold", render({"probeWaits": False}, "--kube-version=1.30.0"))
+
+    def test_a_variable_of_your_own_replaces_a_time_of_the_chart(self) -> None:
+        rendered = render({"env": [{"name": "PROCESS_HUB_LEAVE_TIMEOUT", "value": "9s"}]})
+        self.assertEqual(rendered.count("name: PROCESS_HUB_LEAVE_TIMEOUT"), 1)
+        self.assertIn("value: 9s", rendered)
+
     def test_the_chart_passes_its_times_to_a_program_of_your_own(self) -> None:
         rendered = render({"args": ["--fast"], "leaveDelay": 7, "leaveTimeout": 300})
         self.assertIn('{ name: PROCESS_HUB_LEAVE_DELAY, value: "7s" }', rendered)

@@ -103,8 +103,11 @@ leaveTimeout: 120
 leaveDelay: 5
 # Seconds for which a new pod must stay ready before an upgrade replaces the next one. A node may find only after its first
 # readiness that it cannot read the states. Raise this if your children start slowly, or put their moves off.
-# Before Kubernetes 1.34 the readiness probe does this waiting, so the Service also waits for a pod that was unready.
 minReadySeconds: 15
+# Whether the readiness probe does this waiting, as it must before Kubernetes 1.34. The Service then also waits for a pod that
+# was unready, as after a restart of an older kubelet. Default: by the cluster's version. `helm template` cannot see that
+# version, so set this there, or pass --kube-version.
+probeWaits: null
 
 podDisruptionBudget:
   enabled: true
@@ -128,6 +131,8 @@ serviceAccountName: ""
 priorityClassName: ""
 podAnnotations: {}
 podLabels: {}
+# An entry replaces the chart's PROCESS_HUB_LEAVE_DELAY or PROCESS_HUB_LEAVE_TIMEOUT. The pod's grace period still follows the
+# values leaveDelay and leaveTimeout.
 env: []
 envFrom: []
 extraVolumes: []

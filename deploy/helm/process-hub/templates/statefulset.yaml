@@ -6,6 +6,10 @@
 {{- $gatewaySecret := and (.Values.gateway).enabled .Values.gateway.existingSecret }}
 {{- /* An upgrade with --reuse-values may lack the value. */}}
 {{- $minReadySeconds := int (ternary .Values.minReadySeconds 15 (hasKey .Values "minReadySeconds")) }}
+{{- $probeWaits := semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+{{- if kindIs "bool" .Values.probeWaits }}{{ $probeWaits = .Values.probeWaits }}{{ end }}
+{{- $ownVariables := dict }}
+{{- range .Values.env }}{{ $_ := set $ownVariables .name true }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -121,8 +125,12 @@ spec:
             - { name: NODE_PARTITION, value: {{ .Values.quorum.enabled | ternary $majority "divergence" | quote }} }
             - { name: NODE_COOKIE_FILE, value: /etc/process-hub/secrets/cookie }
             - { name: PROCESS_HUB_TOKEN_FILE, value: /etc/process-hub/secrets/token }
+            {{- if not $ownVariables.PROCESS_HUB_LEAVE_DELAY }}
             - { name: PROCESS_HUB_LEAVE_DELAY, value: "{{ int .Values.leaveDelay }}s" }
+            {{- end }}
+            {{- if not $ownVariables.PROCESS_HUB_LEAVE_TIMEOUT }}
             - { name: PROCESS_HUB_LEAVE_TIMEOUT, value: "{{ int .Values.leaveTimeout }}s" }
+            {{- end }}
             {{- if ne $tls "none" }}
             - { name: NODE_TLS_DIR, value: /etc/process-hub/tls }
             {{- end }}
@@ -160,7 +168,7 @@ spec:
             periodSeconds: 1
             timeoutSeconds: 3
             failureThreshold: 2
-            {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+            {{- if $probeWaits }}
             # This version of Kubernetes ignores minReadySeconds under the policy Parallel, so the probe waits instead.
             successThreshold: {{ add1 $minReadySeconds }}
             {{- end }}
