@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
@@ -172,8 +172,8 @@ fn configured_token_is_required() {
 /// Sends `request` as raw bytes and returns the whole response, including the headers.
 fn answer(node: &Node, request: &str) -> String {
     let mut stream = TcpStream::connect(node.admin.strip_prefix("http://").unwrap()).unwrap();
+    let request = request.replacen("\r\n", "\r\nconnection: close\r\n", 1);
     stream.write_all(request.as_bytes()).unwrap();
-    stream.shutdown(Shutdown::Write).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     answer

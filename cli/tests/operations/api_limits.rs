@@ -1,8 +1,8 @@
 //! Tests that proxies, unauthenticated clients, disconnected clients and large inputs can neither bypass the admin
 //! API's access checks nor block the API.
 
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{Shutdown, TcpStream};
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
 
 use serde_json::{Value, json};
 
@@ -68,23 +68,6 @@ fn waiting_calls_block_no_probe_and_end_with_their_clients() {
 
     drop(clients);
     assert_eq!(get("/v1/members"), 200);
-}
-
-#[test]
-fn half_closed_clients_get_late_answers_and_events() {
-    let node = Node::start("n1", &[]);
-    let mut call = send(&node.admin, &waiting_call(&node, 3_500));
-    let events = send(&node.admin, &get_request("/v1/hubs/demo/events"));
-    for client in [&call, &events].iter() {
-        client.shutdown(Shutdown::Write).unwrap();
-    }
-
-    let mut answer = String::new();
-    call.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 504 "), "{answer}");
-
-    start_counters(&node, "late", 1);
-    assert!(BufReader::new(events).lines().any(|line| line.unwrap().contains("late0")));
 }
 
 #[test]

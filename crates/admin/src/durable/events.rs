@@ -2,8 +2,6 @@
 //!
 //! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Extension, Path, Query, State};
@@ -22,7 +20,6 @@ use crate::durable::params::durables;
 use crate::http::error::ApiError;
 use crate::http::handler::get;
 use crate::reports::encode::update_json;
-use crate::server::disconnect::Client;
 use crate::server::streams::Streams;
 
 pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
@@ -37,7 +34,6 @@ struct Resume {
 async fn subscribe(
     State(node): State<NodeHandle>,
     Extension(streams): Extension<Streams>,
-    client: Option<Extension<Arc<Client>>>,
     path: Result<Path<(String, String, String)>, PathRejection>,
     resume: Result<Query<Resume>, QueryRejection>,
     headers: HeaderMap,
@@ -47,7 +43,7 @@ async fn subscribe(
     let after = resumes_after(&headers, resume.after.as_deref())?;
     let durables = durables(&node, &name)?;
     streams
-        .serve_events(client, durable_events::<AnyJson>(&durables, &kind, &id, after).await.map_err(failed)?)
+        .serve_events(durable_events::<AnyJson>(&durables, &kind, &id, after).await.map_err(failed)?)
         .await
 }
 

@@ -2,7 +2,6 @@
 //!
 //! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Extension;
@@ -19,7 +18,6 @@ use crate::durable::answers::failed;
 use crate::durable::archive::{archive, export_row};
 use crate::http::error::ApiError;
 use crate::http::params::HubPath;
-use crate::server::disconnect::Client;
 use crate::server::streams::Streams;
 use crate::shared::api::backup::SnapshotEvent;
 
@@ -31,7 +29,6 @@ const STALL: Duration = Duration::from_secs(60);
 pub(crate) async fn snapshot(
     State(node): State<NodeHandle>,
     Extension(streams): Extension<Streams>,
-    client: Option<Extension<Arc<Client>>>,
     path: HubPath,
 ) -> Result<Response, ApiError> {
     let busy =
@@ -50,7 +47,7 @@ pub(crate) async fn snapshot(
     });
 
     streams
-        .serve_events(client, stream::poll_fn(move |context| received.poll_recv(context)))
+        .serve_events(stream::poll_fn(move |context| received.poll_recv(context)))
         .await
 }
 

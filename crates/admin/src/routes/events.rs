@@ -1,7 +1,5 @@
 //! A hub's events on this node, as server-sent events.
 
-use std::sync::Arc;
-
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Extension, Path, State};
 use axum::response::Response;
@@ -13,19 +11,17 @@ use serde_json::{Value, json};
 use crate::http::error::ApiError;
 use crate::http::params::hub;
 use crate::reports::encode;
-use crate::server::disconnect::Client;
 use crate::server::streams::Streams;
 
 pub(crate) async fn events(
     State(node): State<NodeHandle>,
     Extension(streams): Extension<Streams>,
-    client: Option<Extension<Arc<Client>>>,
     path: Result<Path<String>, PathRejection>,
 ) -> Result<Response, ApiError> {
     let hub = hub(&node, &path?.0)?;
     let later = stream::unfold(hub.events(), |mut events| async { Some((events.next().await?, events)) });
     let all = stream::iter([HubEvent::View(hub.members().to_vec())]).chain(later);
-    streams.serve(client, all.map(|event| to_json(&event))).await
+    streams.serve(all.map(|event| to_json(&event))).await
 }
 
 fn to_json(event: &HubEvent) -> Value {

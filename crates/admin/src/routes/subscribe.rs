@@ -1,7 +1,5 @@
 //! Streams the events that a child publishes, as server-sent events.
 
-use std::sync::Arc;
-
 use axum::Router;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Extension, Path, State};
@@ -16,7 +14,6 @@ use crate::http::params::{child_id, hub};
 use crate::http::refusals::call_failed;
 use crate::reports::encode::update_json;
 use crate::routes::children::{DEFAULT_CALL_TIMEOUT, kind_of};
-use crate::server::disconnect::Client;
 use crate::server::streams::Streams;
 
 pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
@@ -26,7 +23,6 @@ pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
 async fn subscribe_to_child(
     State(node): State<NodeHandle>,
     Extension(streams): Extension<Streams>,
-    client: Option<Extension<Arc<Client>>>,
     path: Result<Path<(String, String)>, PathRejection>,
 ) -> Result<Response, ApiError> {
     let Path((name, id)) = path?;
@@ -37,6 +33,6 @@ async fn subscribe_to_child(
 
     let subscription = hub.child(&id).raw().subscribe().await.map_err(|error| call_failed(&error))?;
     streams
-        .serve(client, stream::iter([Update::Gap]).chain(subscription).map(update_json::<AnyJson>))
+        .serve(stream::iter([Update::Gap]).chain(subscription).map(update_json::<AnyJson>))
         .await
 }

@@ -28,7 +28,6 @@ use tokio::time::timeout;
 use tokio_io_timeout::TimeoutStream;
 use tower_http::timeout::{DeadlineBody, TimeoutBody};
 
-use crate::server::disconnect::Client;
 use crate::server::slots::{Lobby, OpenConnection};
 use crate::shared::api::{ErrorBody, ErrorRow};
 
@@ -99,11 +98,9 @@ async fn serve_connection(
     protocol: Protocol,
     shutdown: Watcher,
 ) {
-    let (client, socket) = Client::of(stream);
-    let mut socket = TimeoutStream::new(socket);
+    let mut socket = TimeoutStream::new(stream);
     socket.set_write_timeout(Some(CLIENT_TIMEOUT));
     let mut socket: Io = Box::pin(socket);
-    let is_plain = protocol.handshake.is_none();
 
     if let Some(handshake) = protocol.handshake {
         let Ok(Ok(encrypted)) = timeout(CLIENT_TIMEOUT, handshake(socket, visitor.address())).await else {
@@ -122,15 +119,11 @@ async fn serve_connection(
     let service = service_fn(|mut request: Request<Incoming>| {
         has_asked.store(true, Ordering::Relaxed);
         request.extensions_mut().insert(visitor.clone());
-        request.extensions_mut().insert(client.clone());
 
         let handler = router.call(request);
-        let client = client.clone();
         let visitor = visitor.clone();
         async move {
-            // The first bytes of an encrypted answer are not known, so they cannot be sent early.
-            let answer = if is_plain { client.run_handler(handler).await } else { handler.await };
-            answer.map(|mut answer| {
+            handler.await.map(|mut answer| {
                 if !visitor.stays_open() {
                     answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
                 }
@@ -140,31 +133,21 @@ async fn serve_connection(
     });
 
     let mut http = http1::Builder::new();
-    // Allow half-closed connections: a client may close its sending side after its request and still wait for the
-    // answer.
-    http.timer(TokioTimer::new())
-        .header_read_timeout(protocol.idle)
-        .half_close(true);
-
+    http.timer(TokioTimer::new()).header_read_timeout(protocol.idle);
     if let Some(bytes) = protocol.max_head_bytes {
         http.max_buf_size(bytes);
     }
 
     let mut served = pin!(shutdown.watch(http.serve_connection(TokioIo::new(socket), service)));
-    let served = async {
-        match timeout(CLIENT_TIMEOUT, &mut served).await {
-            Err(_) if has_asked.load(Ordering::Relaxed) => served.await,
-            Err(_) => Ok(()),
-            Ok(ended) => ended,
-        }
+    let ended = match timeout(CLIENT_TIMEOUT, &mut served).await {
+        Err(_) if has_asked.load(Ordering::Relaxed) => served.await,
+        Err(_) => Ok(()),
+        Ok(ended) => ended,
     };
 
-    tokio::select! {
-        biased;
-        ended = served => if let Err(error) = ended {
-            crate::log::debug!(error = error.to_string(), "an admin API connection timed out or was closed");
-        },
-        () = client.disconnected() => crate::log::debug!("a client of the admin API has gone: its request is cancelled"),
+    // hyper ends the connection, and so cancels its request, when the client's input ends.
+    if let Err(error) = ended {
+        crate::log::debug!(error = error.to_string(), "an admin API connection timed out or was closed");
     }
 }
 
@@ -217,7 +200,6 @@ async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<Op
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
 
-    use axum::extract::Path;
     use axum::middleware::from_fn;
     use axum::routing::{get, post};
     use tokio::time::Instant;
@@ -310,32 +292,6 @@ mod tests {
 
             // Go's HTTP client keeps an idle connection for this long.
             tokio::time::sleep(Duration::from_secs(90)).await;
-        }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn half_closed_clients_get_a_response() {
-        let slow = |Path(seconds): Path<u64>| async move {
-            tokio::time::sleep(Duration::from_secs(seconds)).await;
-            "done"
-        };
-        let addr = start_server(Router::new().route("/{seconds}", get(slow))).await;
-        for path in ["/0", "/2", "/600"] {
-            let mut client = send_request(addr, path).await;
-            client
-                .write_all(REQUEST.replace("GET /hi", "GET /20").as_bytes())
-                .await
-                .unwrap();
-            client.shutdown().await.unwrap();
-
-            let mut response = String::new();
-            client.read_to_string(&mut response).await.unwrap();
-
-            let answers = Vec::from_iter(response.split_terminator("done"));
-            assert!(
-                answers.len() == 2 && answers.iter().all(|it| it.starts_with("HTTP/1.1 200 OK\r\n")),
-                "{response:?}"
-            );
         }
     }
 

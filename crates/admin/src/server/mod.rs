@@ -4,7 +4,6 @@
 //! the limits must recognise the requests for them.
 
 pub(crate) mod connections;
-pub(crate) mod disconnect;
 pub(crate) mod guard;
 pub(crate) mod offload;
 pub(crate) mod page;

@@ -4,17 +4,14 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::Extension;
 use axum::http::StatusCode;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
-use futures_util::future::OptionFuture;
 use futures_util::{Stream, StreamExt, stream};
 use serde_json::Value;
 use tokio::sync::{Semaphore, watch};
 
 use crate::http::error::ApiError;
-use crate::server::disconnect::Client;
 use crate::server::slots::MAX_CONNECTIONS;
 use crate::server::stop::stopped;
 use crate::shared::api::KEEP_ALIVE;
@@ -45,18 +42,13 @@ impl Streams {
     }
 
     /// Sends each value as an event, until the values end, the client goes or the API stops.
-    pub(crate) async fn serve(
-        self,
-        client: Option<Extension<Arc<Client>>>,
-        values: impl Stream<Item = Value> + Send + 'static,
-    ) -> Result<Response, ApiError> {
-        self.serve_events(client, values.map(|value| Event::default().data(value.to_string())))
+    pub(crate) async fn serve(self, values: impl Stream<Item = Value> + Send + 'static) -> Result<Response, ApiError> {
+        self.serve_events(values.map(|value| Event::default().data(value.to_string())))
             .await
     }
 
     pub(crate) async fn serve_events(
         self,
-        client: Option<Extension<Arc<Client>>>,
         values: impl Stream<Item = Event> + Send + 'static,
     ) -> Result<Response, ApiError> {
         let permit = tokio::time::timeout(PERMIT_TIMEOUT, self.permits.acquire_owned())
@@ -66,22 +58,17 @@ impl Streams {
                 ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
             })?;
 
-        let state = (Box::pin(values), self.stop, permit, client);
-        let events = stream::unfold(state, |(mut values, stop, permit, client)| async move {
+        let state = (Box::pin(values), self.stop, permit);
+        let events = stream::unfold(state, |(mut values, stop, permit)| async move {
             let event = tokio::select! {
                 // Poll `values` first, so that the last events of a node that is shutting down are sent before the
                 // stream ends.
                 biased;
                 event = values.next() => event?,
                 () = stopped(stop.clone()) => return None,
-                // When the client stops sending, write an empty comment, because only a write shows whether the client
-                // has gone.
-                Some(()) = OptionFuture::from(client.as_ref().map(|client| client.input_ended())) => {
-                    Event::default().comment("")
-                }
             };
 
-            Some((Ok::<_, Infallible>(event), (values, stop, permit, client)))
+            Some((Ok::<_, Infallible>(event), (values, stop, permit)))
         });
 
         let events = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
