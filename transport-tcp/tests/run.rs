@@ -52,6 +52,15 @@ async fn a_service_goes_on_after_a_signal_only_for_its_grace() {
     };
     assert_eq!(after_a_signal(HOUR, second_signal).await, None);
 
+    // The duplicate arrives at once, but is read only after the second in which it counts as one.
+    let blocked_after_a_duplicate = async |_| {
+        terminate().await;
+        std::thread::sleep(12 * MOMENT);
+        sleep(MOMENT).await;
+        "went on"
+    };
+    assert_eq!(after_a_signal(HOUR, blocked_after_a_duplicate).await.as_deref(), Some("went on"));
+
     let await_stop_signal = async |node: NodeHandle| {
         node.stop_signal().await;
         if node.is_stopping() { "was asked to stop" } else { "was not asked" }

@@ -5,10 +5,8 @@
 //! | `mod` | the order of a stop |
 //! | `times` | how long each step may take |
 //! | `service` | the program's closure, and the ways in which it ends |
-//! | `broken_log` | keeps a closed standard error from failing children during the stop |
 //! | `last_signal` | ends a process that lingers after the leave |
 
-mod broken_log;
 mod last_signal;
 mod service;
 mod times;
@@ -164,7 +162,6 @@ async fn serve<E>(
         cause = service.ended() => cause,
     };
 
-    broken_log::silence_once_closed();
     fail_probes(node);
     Stop { why, has_served: true }
 }
