@@ -1,7 +1,9 @@
 //! The log macros of all ProcessHub crates. They take the arguments of `tracing`'s macros.
 //!
 //! A subscriber can panic. `tracing-subscriber` does so by default when it reports a failed write to a standard error
-//! that is closed or full. The panic would end the node in the middle of a step, so these macros drop the line instead.
+//! that is closed or full. The panic would end the node in the middle of a step, so these macros contain it. That
+//! subscriber keeps the unwritten lines in its buffer until the log works again, which only its own option
+//! `log_internal_errors(false)` prevents.
 
 #[cfg(feature = "std")]
 extern crate std;

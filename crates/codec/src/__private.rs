@@ -22,6 +22,11 @@ pub mod parameters {
     pub use crate::parameters::*;
 }
 
+/// Text in files and requests.
+pub mod text {
+    pub use crate::text::*;
+}
+
 /// The user's default cookie and token.
 pub mod user_secrets {
     pub use crate::user_secrets::*;

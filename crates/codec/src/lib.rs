@@ -35,9 +35,11 @@ mod parameters;
 mod stack;
 #[cfg(test)]
 mod tests;
+mod text;
 mod user_secrets;
 
 use bytes::Bytes;
+use process_hub_core::__private::log;
 use process_hub_core::config::limits;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -110,8 +112,8 @@ pub fn encode_state<T: Serialize + ?Sized>(state: &T) -> Result<Bytes, Error> {
     // and `T` can only serialize.
     local_time::warn_if_written(std::any::type_name::<T>(), || encode_named(state, limits::STATE)).or_else(|error| {
         // Fall back to plain bincode, or the child could not move at all.
-        let bytes = stack::bincode(state, limits::STATE).ok_or(error)?;
-        tracing::warn!(
+        let bytes = stack::bincode(state, limits::STATE).map_err(|_| error)?;
+        log::warn!(
             state = std::any::type_name::<T>(),
             "a state fits only as bincode, which a changed type may misread: do not change its type in an upgrade"
         );
@@ -132,7 +134,7 @@ pub fn encode_named<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<By
 /// # Errors
 /// When bincode cannot write the value, or it takes more than `limit` bytes.
 pub fn encode_bincode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Result<Bytes, Error> {
-    check_size(bincode::serde::encode_to_vec(value, bincode::config::standard()).map_err(encode_error)?, limit)
+    check_size(stack::bincode(value, usize::MAX).map_err(encode_error)?, limit)
 }
 
 /// Whether `bytes` begin with the mark, which all forms but plain bincode have.
@@ -222,7 +224,7 @@ fn encode_error(error: impl ToString) -> Error {
 /// back.
 fn sealed<T: Serialize + DeserializeOwned>(value: &T) -> Option<Vec<u8>> {
     let config = bincode::config::standard().with_limit::<MAX_PAYLOAD_IN_MEMORY>();
-    let body = bincode::serde::encode_to_vec(value, config).ok()?;
+    let body = stack::bincode(value, usize::MAX).ok()?;
     let (_, fingerprint) = Guard::new(MAX_PAYLOAD_IN_MEMORY)
         .with_fingerprint()
         .read::<T>(&body, config)

@@ -24,7 +24,7 @@ pub(crate) fn warn_if_written<R>(state: &'static str, encode: impl FnOnce() -> R
     HAS_WRITTEN_TIME.set(false);
     let encoded = encode();
     if HAS_WRITTEN_TIME.get() && WARNED_TYPES.lock().is_ok_and(|mut warned| warned.insert(state)) {
-        tracing::warn!(
+        process_hub_core::__private::log::warn!(
             state,
             "a state contains a time of this node's clock, which is wrong on other nodes: keep a `Moment` from `ctx.now()`, or a date of the wall clock"
         );

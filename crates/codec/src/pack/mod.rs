@@ -14,6 +14,7 @@
 //! and only the map's values follow. `NAMED` followed by `-1 - n` stands for the single name in list `n`. An array of
 //! bytes is written as a MessagePack extension.
 
+mod json_number;
 mod names;
 pub(super) mod parts;
 mod read;

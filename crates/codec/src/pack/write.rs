@@ -4,7 +4,8 @@ use rmp::encode::{self, ValueWriteError};
 use serde::ser::{self, Serialize};
 
 use super::names::{Names, write_reference};
-use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, NAMED, SOME_NIL, U128};
+use super::{BYTE_ARRAY, Error, I128, MAX_DENSE_DEPTH, MAX_DEPTH, NAMED, SOME_NIL, U128, json_number};
+use crate::stack::Stack;
 
 const NIL: u8 = 0xc0;
 const UINT_8: u8 = 0xcc;
@@ -15,7 +16,7 @@ type Written<T = ()> = Result<T, Error>;
 
 /// Appends `value` to `out`.
 pub(crate) fn write<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Written<Vec<u8>> {
-    let mut writer = Writer { out, depth: 0, names: None };
+    let mut writer = Writer::new(out, None);
     value.serialize(&mut writer)?;
     Ok(writer.out)
 }
@@ -23,7 +24,7 @@ pub(crate) fn write<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Written<V
 /// Appends `value` to `out` in the dense form.
 pub(crate) fn write_dense<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Written<Vec<u8>> {
     let start = out.len();
-    let mut writer = Writer { out, depth: 0, names: Some(Names::default()) };
+    let mut writer = Writer::new(out, Some(Names::default()));
     value.serialize(&mut writer)?;
     writer.out.splice(start..start, writer.names.unwrap_or_default().table()?);
     Ok(writer.out)
@@ -32,6 +33,9 @@ pub(crate) fn write_dense<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Wri
 struct Writer {
     out: Vec<u8>,
     depth: usize,
+    /// The options and newtypes around the present value. They take stack, although the format has no level for them.
+    wrappers: usize,
+    stack: Stack,
     /// The table of names when writing the dense form, and otherwise `None`.
     names: Option<Names>,
 }
@@ -60,6 +64,30 @@ impl Shape {
 }
 
 impl Writer {
+    fn new(out: Vec<u8>, names: Option<Names>) -> Self {
+        Self { out, depth: 0, wrappers: 0, stack: Stack::here(), names }
+    }
+
+    #[inline]
+    fn check_stack(&self) -> Written {
+        let levels = self.depth + self.wrappers;
+        if self.stack.has_room(levels) {
+            Ok(())
+        } else {
+            Err(Error::too_deep(levels))
+        }
+    }
+
+    /// Writes the content of an option or a newtype.
+    #[inline]
+    fn wrapped<T: Serialize + ?Sized>(&mut self, value: &T) -> Written {
+        self.check_stack()?;
+        self.wrappers += 1;
+        let written = value.serialize(&mut *self);
+        self.wrappers -= 1;
+        written
+    }
+
     /// Begins an array or a map.
     #[inline]
     fn open(&mut self, shape: Shape, announced: usize) -> Written<Items<'_>> {
@@ -68,6 +96,7 @@ impl Writer {
         if outer_depth == if self.names.is_some() { MAX_DENSE_DEPTH } else { MAX_DEPTH } {
             return Err(Error::too_deep(outer_depth));
         }
+        self.check_stack()?;
 
         self.depth += 1;
         shape.header(announced, &mut self.out)?;
@@ -132,8 +161,23 @@ impl Items<'_> {
 
     #[inline]
     fn field<T: Serialize + ?Sized>(&mut self, name: &'static str, value: &T) -> Written {
+        if name == json_number::FIELD
+            && let Some(number) = json_number::plain(value)
+        {
+            self.replace_by(&number);
+            return Ok(());
+        }
+
         self.name(name)?;
         value.serialize(&mut *self.writer)
+    }
+
+    /// Writes an encoded value in place of this struct, and leaves no header to patch.
+    fn replace_by(&mut self, value: &[u8]) {
+        self.writer.out.truncate(self.header.start);
+        self.writer.out.extend_from_slice(value);
+        self.shape = Shape::Map;
+        self.count = self.declared_len;
     }
 
     #[inline]
@@ -265,7 +309,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Written {
         let start = self.out.len();
-        value.serialize(&mut *self)?;
+        self.wrapped(value)?;
 
         let somes = match self.out[start..] {
             [NIL] => 1,
@@ -289,7 +333,7 @@ impl<'a> ser::Serializer for &'a mut Writer {
 
     fn serialize_newtype_struct<T: Serialize + ?Sized>(self, name: &str, value: &T) -> Written {
         crate::local_time::note_newtype::<T>(name);
-        value.serialize(self)
+        self.wrapped(value)
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(

@@ -12,6 +12,7 @@ use super::*;
 #[path = "../../../../fuzz/bodies/values.rs"]
 mod values;
 
+mod deep;
 mod fields;
 mod large;
 mod manual;
