@@ -13,7 +13,7 @@ use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Extension, Json, RequestPartsExt, Router};
+use axum::{Json, RequestPartsExt, Router};
 use futures_util::StreamExt;
 use process_hub_durable::{DurableHub, ErrorKind, Search};
 use process_hub_typed::{ChildId, Hub};
@@ -293,9 +293,6 @@ impl Service {
             let _held = held;
             source.revoked(grant, recheck).await;
         });
-        self.events
-            .clone()
-            .serve_events(parts.extensions.remove().map(Extension), events)
-            .await
+        self.events.clone().serve_events(events).await
     }
 }
