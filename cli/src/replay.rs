@@ -41,7 +41,9 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
     show(&done, args);
 
     if let Some(recorder) = done.recorder {
-        let history = recorder.finish(done.end);
+        let mut history = recorder.finish(done.end);
+        history.began_ms = done.start.and_then(|start| wall_clock_at(&done.head, start));
+
         let unable = |error| Failure::failed(error);
         if let Some(path) = &args.html {
             write(path, FileKind::ReplayPage, &history.page().map_err(unable)?)?;
@@ -59,6 +61,17 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
         (None, None | Some((_, RecordError::Torn { .. }))) => Ok(()),
         (None, Some((path, error))) => Err(Failure::failed(format!("{}: {error}", path.display()))),
     }
+}
+
+/// The wall clock at `start`, the first step that was read, in milliseconds since 1970. The high bits of a boot are the
+/// wall clock at the node's start, unless its program chose the boot.
+fn wall_clock_at(head: &Head, start: Time) -> Option<u64> {
+    const YEAR_2020_MS: u64 = 1_577_836_800_000;
+
+    let booted_ms = head.boot().0 >> 20;
+    // If the first files are gone, the node's own clock says how long it had run.
+    let uptime_ms = if head.first == 0 { 0 } else { start.0 / 1_000 };
+    (booted_ms >= YEAR_2020_MS).then_some(booted_ms + uptime_ms)
 }
 
 /// Writes a file that only its owner can read. Like the flight record, it contains the children's messages and

@@ -45,7 +45,7 @@ const lineOf = (run, lane) => run.tops[lane].line;
 function layOut() {
   const each = (size.h - AXIS - 4 - BAND * (runs.length - 1)) / runs.length;
   runs.forEach((run, index) => {
-    const rows = run.lanes.map((_, lane) => Math.min(MOST_ROWS, 1 + run.spans[lane].instances.reduce((most, it) => Math.max(most, it.row), -1)));
+    const rows = run.lanes.map((_, lane) => Math.min(MOST_ROWS, 1 + run.spans[lane].shown.reduce((most, it) => Math.max(most, it.row), -1)));
     const wanted = rows.map((count, lane) => (run.lanes[lane].remote ? 32 : 48) + count * (BAR + 2)), sum = wanted.reduce((a, b) => a + b, 0);
     const chosen = each < sum && run.lanes[view.only] ? view.only : -1, fixed = Math.min(wanted[chosen] ?? 0, each / 2);
     const scale = Math.min(3, (each - fixed) / Math.max(1, sum - (wanted[chosen] ?? 0)));
@@ -192,7 +192,7 @@ function drawQuorum(g, run, lane) {
 function drawInstances(g, run, lane) {
   const { y: laneTop, h, bars, rows } = run.tops[lane];
   let hidden = 0;
-  for (const it of run.spans[lane].instances) {
+  for (const it of run.spans[lane].shown) {
     const to = it.to ?? run.end;
     if (!visible(it.from, to)) continue;
     if (it.row >= rows) { hidden++; continue; }
@@ -236,7 +236,7 @@ function drawAxis(g) {
   const flags = runs[0].pins.map((pin) => x(pin.t));
   g.fillStyle = colours.soft; g.strokeStyle = colours.line;
   for (let t = Math.ceil(view.t0 / step) * step; t <= view.t1; t += step) {
-    const at = Math.round(x(t)) + .5, text = `${(t / 1e6).toFixed(digits)} s`;
+    const at = Math.round(x(t)) + .5, text = whole.began_ms ? timeOfDay(t, Math.max(3, digits)) : `${(t / 1e6).toFixed(digits)} s`;
     g.globalAlpha = .5; g.beginPath(); g.moveTo(at, AXIS - 6); g.lineTo(at, size.h); g.stroke(); g.globalAlpha = 1;
     const right = at + 3 + g.measureText(text).width;
     if (right < size.w && !flags.some((px) => px > at - 16 && px < right + 18)) g.fillText(text, at + 3, 9);

@@ -8,7 +8,7 @@ const KEYS = [
   ['v', 'to the violation'],
   ...(beside ? [['d', 'to where the two runs part: the first step that only one of them has'], ['b', 'to the run beside it, and back']] : []),
   ['c', 'only the causal past of the chosen step (of the violation: v, then c)'],
-  ['/', 'search; Enter and n go to the next match, p to the one before; Esc ends it'],
+  ['/', 'search for steps with all these words; Enter and n go to the next match, p to the one before; Esc ends it'],
   ['m', 'with or without chatter: probes and keepalives'],
   ['+ −', 'zoom; the wheel does, too'],
   ['0', 'the whole run'],
@@ -92,13 +92,10 @@ function relist() {
 }
 
 function search() {
-  const term = $('search').value.trim().toLowerCase();
-  // A term that ends in a digit must not match a longer number: `c1` does not find `c12`.
-  const digits = /\d$/.test(term);
-  const finds = (text) => { for (let i = text.indexOf(term); i >= 0; i = text.indexOf(term, i + 1)) if (!digits || !/\d/.test(text[i + term.length] ?? '')) return true; return false; };
-  for (const it of runs) it.hits = term ? Uint8Array.from(it.steps, (_, at) => finds(it.wordsOf(at))) : null;
+  const terms = $('search').value.toLowerCase().match(/\S+/g) ?? [];
+  for (const it of runs) it.search(terms);
   const count = run.hits?.reduce((sum, hit) => sum + hit, 0);
-  $('matches').textContent = !term ? '' : count === 1 ? '1 step' : `${count} steps`;
+  $('matches').textContent = !terms.length ? '' : count === 1 ? '1 step' : `${count} steps`;
   relist();
 }
 function nextListed(direction) {
@@ -224,7 +221,7 @@ canvas.addEventListener('pointermove', (event) => {
   canvas.style.cursor = it && it.kind !== 'box' ? 'pointer' : 'default';
   if (it) {
     tip.textContent = it.text;
-    tip.style.left = `${Math.min(event.offsetX + 14, size.w - 390)}px`;
+    tip.style.left = `${Math.max(0, Math.min(event.offsetX + 14, size.w - 390))}px`;
     tip.style.top = `${Math.min(event.offsetY + 16, size.h - 40)}px`;
   }
 });
@@ -319,10 +316,11 @@ function fromLink() {
 // ---- startup
 
 $('title').textContent = run.history.title;
-$('about').textContent = `${run.history.about}${run.history.repeat ? ` · repeat: ${run.history.repeat}` : ''}`;
+const began = whole.began_ms ? `began on ${new Date(whole.began_ms).toISOString().slice(0, 10)} at ${timeOfDay(0)} UTC · ` : '';
+$('about').textContent = `${began}${run.history.about}${run.history.repeat ? ` · repeat: ${run.history.repeat}` : ''}`;
 $('about').title = $('about').textContent;
 // A single node's flight record is not checked by oracles, so it gets no verdict.
-$('verdict').textContent = run.pins.length === 0 ? (run.lanes.some((lane) => lane.remote) ? '' : 'nothing was violated') : run.pins.map((pin) => `${pin.rule} violated`).filter((it, at, all) => all.indexOf(it) === at).join(', ');
+$('verdict').textContent = run.pins.length === 0 ? (whole.began_ms || run.lanes.some((lane) => lane.remote) ? '' : 'nothing was violated') : run.pins.map((pin) => `${pin.rule} violated`).filter((it, at, all) => all.indexOf(it) === at).join(', ');
 $('verdict').className = run.pins.length ? 'bad' : 'good';
 $('pin').hidden = !run.pins.length;
 $('parting').hidden = $('beside').hidden = !beside;

@@ -2,6 +2,20 @@
 
 const seconds = (t) => (t / 1e6).toFixed(t < 1e7 ? 6 : 5) + ' s';
 const span = (t) => (t >= 1e6 ? (t / 1e6).toFixed(2) + ' s' : t >= 1e3 ? (t / 1e3).toFixed(1) + ' ms' : t + ' µs');
+// The time of day in UTC, as in the node's log. Only a flight record has one.
+function timeOfDay(t, digits = 3) {
+  const micros = whole.began_ms * 1e3 + t, fraction = String(Math.floor(micros % 1e6)).padStart(6, '0');
+  return `${new Date(micros / 1e3).toISOString().slice(11, 19)}.${fraction.slice(0, digits)}`;
+}
+
+// Where lowercase `text` has `term`, or -1. A term that ends in a digit must not match a longer number: `c1` does not
+// find `c12`.
+function find(text, term) {
+  const endsInDigit = /\d$/.test(term);
+  let at = text.indexOf(term);
+  while (at >= 0 && endsInDigit && /\d/.test(text[at + term.length] ?? '')) at = text.indexOf(term, at + 1);
+  return at;
+}
 
 // Counts the entries of an ascending list that are less than `place`, by binary search.
 function below(list, place) {
@@ -45,12 +59,23 @@ class Run {
     steps.forEach((step, at) => this.byLane[step.lane].push(at));
     this.pins = history.violations.map((pin) => ({ ...pin, at: this.place(pin.step) }));
     this.spans = spansOf(this);
+    this.nameChildren();
     this.keepStates();
     this.findCauses();
   }
 
   // Converts a step number from the file to an index, clamped to the available steps.
   place(number) { return Math.max(0, Math.min(this.steps.length - 1, number - this.firstStep)); }
+
+  // A step about an instance has only its number. This adds the child's name.
+  nameChildren() {
+    const names = this.lanes.map((lane) => new Map(lane.instances.map((it) => [instanceOf(it), it.child])));
+    this.childOf = this.steps.map((step) => {
+      const child = step.seq === undefined ? undefined : names[step.lane].get(instanceOf(step));
+      for (const act of step.acts ?? []) if (act.act === 'start') names[step.lane].set(instanceOf(act), act.child);
+      return child;
+    });
+  }
 
   // ---- states: each node's state after a step, with a checkpoint every `KEEP` steps
 
@@ -98,15 +123,34 @@ class Run {
 
   // ---- search
 
-  // All searchable text of a step, in lowercase.
+  // All searchable text of a step.
   wordsOf(at) {
     const step = this.steps[at];
-    const parts = [this.lanes[step.lane].name, step.what, step.text];
+    const parts = [this.lanes[step.lane].name, this.childOf[at] ?? '', step.what, step.text];
     for (const act of step.acts ?? []) parts.push(Object.values(act).join(' '));
     for (const [name, value] of Object.entries(step.state ?? {})) parts.push(name, value ?? '');
     if (this.received[at] >= 0) parts.push(this.messages[this.received[at]].sort, this.messages[this.received[at]].text);
     for (const message of this.sentIn[at]) parts.push(this.messages[message].sort);
-    return parts.join(' ').toLowerCase();
+    return parts.join(' ');
+  }
+  // Keeps the steps that have all `terms`, and the instances of the children that fit them best.
+  search(terms) {
+    const hasAll = (words) => terms.every((term) => find(words, term) >= 0);
+    this.hits = terms.length ? Uint8Array.from(this.steps, (_, at) => hasAll(this.wordsOf(at).toLowerCase())) : null;
+
+    const fit = ({ child }) => {
+      const name = child.toLowerCase();
+      return terms.includes(name) ? Infinity : terms.filter((term) => find(name, term) >= 0).length;
+    };
+    const best = this.spans.flatMap((lane) => lane.instances).reduce((most, it) => Math.max(most, fit(it)), 0);
+    for (const lane of this.spans) {
+      lane.shown = lane.instances.filter((it) => fit(it) === best);
+      stack(lane.shown);
+    }
+
+    // The term that the rows of the list must show: a child's name, if there is one.
+    const child = this.spans.flatMap((lane) => lane.shown)[0]?.child.toLowerCase() ?? '';
+    this.mainTerm = terms.find((term) => term === child) ?? terms.find((term) => find(child, term) >= 0) ?? terms[0];
   }
   // Whether a step only keeps links and membership alive.
   isChatter(at) {
@@ -200,7 +244,8 @@ function spansOf({ history, steps, lanes, start, end }) {
     if (lane.quorumNow) lane.quorum.push([lane.quorumSince, end, lane.quorumNow]);
     [...lane.open.keys()].forEach((key) => close(index, key, null, ''));
     lane.instances.sort((a, b) => a.from - b.from);
-    stack(lane.instances);
+    lane.shown = lane.instances;
+    stack(lane.shown);
   });
   return all;
 }

@@ -3,6 +3,8 @@
 const $ = (id) => document.getElementById(id);
 const make = (tag, text, cls) => { const it = document.createElement(tag); if (text !== undefined) it.textContent = text; if (cls) it.className = cls; return it; };
 const ROW = 22;
+// The most characters of a row before the search term.
+const LEAD = 12;
 
 function link(text, at) {
   const button = make('button', text, 'go');
@@ -10,13 +12,15 @@ function link(text, at) {
   return button;
 }
 
+const inputOf = (at) => (run.childOf[at] === undefined ? '' : `${run.childOf[at]}: `) + run.steps[at].text;
+
 function showStep() {
   const step = run.steps[run.at], detail = $('detail');
   detail.replaceChildren();
   if (!step) { $('what').textContent = 'This history has no steps.'; return; }
   $('number').textContent = `Step ${run.firstStep + run.at}${run === runs[0] ? '' : ' of the run beside it'}`;
-  $('when').textContent = `${seconds(step.t)} · ${run.lanes[step.lane].name}`;
-  $('what').textContent = step.text;
+  $('when').textContent = `${seconds(step.t)} · ${run.lanes[step.lane].name}${whole.began_ms ? ` · ${timeOfDay(step.t)} UTC` : ''}`;
+  $('what').textContent = inputOf(run.at);
   for (const pin of run.pins.filter((it) => it.at === run.at)) detail.append(make('p', `${pin.rule}${pin.child ? `, child ${pin.child}` : ''}: ${pin.text}`, 'violation'));
   if (run.received[run.at] >= 0) showMessage(detail, run.messages[run.received[run.at]], 'handles');
   for (const act of step.acts ?? []) detail.append(make('p', wordsOfAct(act)));
@@ -96,21 +100,31 @@ function showList() {
     row.setAttribute('role', 'option');
     row.setAttribute('aria-selected', at === run.at);
     if (run.pins.some((pin) => pin.at === at)) row.classList.add('bad');
-    row.append(make('span', seconds(step.t), 't'), make('span', run.lanes[step.lane].name, 'n'), summary(at));
+    row.append(make('span', whole.began_ms ? timeOfDay(step.t) : seconds(step.t), 't'), make('span', run.lanes[step.lane].name, 'n'), summary(at));
     row.addEventListener('click', () => choose(at, true));
     fresh.push(row);
   }
   rows.replaceChildren(...fresh);
   $('shown').textContent = run.listed.length === run.steps.length ? `${run.steps.length}` : `${run.listed.length} of ${run.steps.length}`;
 }
-// A one-line summary of a step, with the search term highlighted.
+// A one-line summary of a step. A row is short, so it begins with the children, or just before the search term.
 function summary(at) {
-  const step = run.steps[at], acts = (step.acts ?? []).filter((act) => act.act !== 'other').map(wordsOfAct);
+  const step = run.steps[at], acts = (step.acts ?? []).filter((act) => act.act !== 'other');
   const pinned = new Set(run.pins.filter((pin) => pin.at === at).map((pin) => `${pin.rule}!`));
-  const text = [...pinned, step.text, ...acts].join(' · '), cell = make('span', undefined, 'x');
-  const term = $('search').value.trim().toLowerCase(), found = term ? text.toLowerCase().indexOf(term) : -1;
-  if (found < 0) cell.textContent = text;
-  else cell.append(text.slice(0, found), make('mark', text.slice(found, found + term.length)), text.slice(found + term.length));
+  const input = inputOf(at);
+  const ofChildren = acts.filter((act) => act.child).map(wordsOfAct), others = acts.filter((act) => !act.child).map(wordsOfAct);
+  const text = [...pinned, ...(run.childOf[at] === undefined ? [...ofChildren, input] : [input, ...ofChildren]), ...others].join(' · ');
+
+  const cell = make('span', undefined, 'x'), term = run.mainTerm;
+  const matching = term && [text, run.wordsOf(at)].find((it) => find(it.toLowerCase(), term) >= 0);
+  if (!matching) {
+    cell.textContent = text;
+    return cell;
+  }
+
+  const found = find(matching.toLowerCase(), term), end = found + term.length;
+  const lead = found > LEAD ? `…${matching.slice(found - LEAD, found)}` : matching.slice(0, found);
+  cell.append(lead, make('mark', matching.slice(found, end)), matching.slice(end));
   return cell;
 }
 function reveal() {

@@ -27,6 +27,9 @@ pub struct History {
     pub about: String,
     /// The one-way delay beyond which a message is called late.
     pub late_after: u64,
+    /// The wall clock at the start of the run, in milliseconds since 1970. A simulation has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub began_ms: Option<u64>,
     /// The time at which the run ends.
     pub end: u64,
     /// The named phases of the run.
