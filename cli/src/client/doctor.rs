@@ -171,9 +171,15 @@ fn report(asked: &[&str], findings: &[Finding], is_json: bool) -> Outcome {
     if is_json {
         print_json(&json!({ "status": if is_well { "ok" } else { "error" }, "nodes": asked, "findings": findings }))?;
     } else {
-        for Finding { level, check, hub, nodes, message, remedy, .. } in findings {
+        for Finding { level, check, hub, nodes, about, message, remedy, .. } in findings {
             let hub = hub.iter().map(|hub| format!("hub {hub}"));
-            let place: Vec<String> = hub.chain((!nodes.is_empty()).then(|| list(nodes))).collect();
+            let mut place = Vec::from_iter(hub);
+            if !about.is_empty() {
+                place.push(format!("{}; reported by {}", list(about), list(nodes)));
+            } else if !nodes.is_empty() {
+                place.push(list(nodes));
+            }
+
             let place = if place.is_empty() {
                 String::new()
             } else {

@@ -340,7 +340,13 @@ fn batch_outcome(status: Status, errors: &[FailureRow], verb: &str) -> Outcome {
     if !is_json() {
         for error in errors {
             let place = error.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default();
-            print_error(format_args!("{}{place}: {}", error.id, error.reason));
+            let meaning = match (verb, error.reason.as_str()) {
+                ("stop", "not_found") => " (the hub has no such child: it was stopped already, or never started)",
+                ("stop", "timeout") => " (the stop stands, but the child has not ended in time)",
+                ("stop", "node_down") => " (the stop stands, but a lost node may still run the child)",
+                _ => "",
+            };
+            print_error(format_args!("{}{place}: {}{meaning}", error.id, error.reason));
         }
     }
 

@@ -20,7 +20,7 @@ use crate::args::{
     PlanArgs, PlanChange, ResetArgs, UnpinArgs, WeightArgs,
 };
 use crate::failure::{Failure, Outcome};
-use crate::output::line;
+use crate::output::{escaped, line, warn};
 
 /// The extra time to wait for an operation that the node completes immediately: none beyond the client's usual timeout.
 const NO_EXTRA_WAIT: Duration = Duration::ZERO;
@@ -257,17 +257,30 @@ pub(crate) fn drain(args: &DrainArgs) -> Outcome {
     if args.at.client.json {
         print_json(&drained)?;
     }
-    print_unless_json(args.at.client.json, &format!("{} gets no children until it is undrained", drained.node));
 
-    match drained.status {
-        Status::Ok => {
-            print_unless_json(args.at.client.json, "none runs there any more");
+    let DrainedRow { status, node, left, remaining } = drained;
+    let print = |text: &str| print_unless_json(args.at.client.json, text);
+    print(&format!("{node} gets no children of hub {} until it is undrained", hub.name));
+
+    let not_drained = format!("{node} is not drained: {}", remaining.join("; "));
+    let other_hubs = "before you switch it off, drain it in each of its hubs with --hub";
+    match status {
+        Status::Ok if remaining.is_empty() => {
+            print("none runs there any more");
             Ok(())
         }
+        // A script that names the hubs one by one must get past the first.
+        Status::Ok if args.at.hub.is_some() => {
+            print(&format!("hub {} has nothing there any more", hub.name));
+            warn(format_args!("{not_drained}; {other_hubs}"));
+            Ok(())
+        }
+        Status::Ok => Err(Failure::failed(not_drained).hint(other_hubs)),
         Status::Error => {
             let work = children_noun(&hub).replace(" and shards", ", shards and activities");
-            let text = format!("{} {work} still run on {}", drained.left, drained.node);
-            Err(Failure::failed(text)
+            let mut lines = vec![format!("{left} {work} still run on {node}")];
+            lines.extend(remaining.iter().map(|reason| escaped(reason).into_owned()));
+            Err(Failure::failed(lines.join("\n"))
                 .hint("they move once another node can take them; see process-hub explain for the obstacle"))
         }
     }

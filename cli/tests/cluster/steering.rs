@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, places, settled, start_counters};
+use crate::support::cluster::{CHILDREN, add, agreed, cluster, cluster_with, meet, places, settled, start_counters};
 use crate::support::http::refused;
 use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
@@ -12,6 +12,13 @@ const HUB: &str = "/v1/hubs/demo";
 /// The number of children on `name`, as `node` sees it. Fails while any child is not placed exactly once.
 fn count_on(node: &Node, name: &str) -> Result<usize, String> {
     Ok(places(node)?.values().filter(|(at, _)| at == name).count())
+}
+
+fn doctor_prints(node: &Node, words: &str) {
+    until(&format!("doctor prints {words:?}"), || {
+        let (_, printed) = client(node, &["doctor"]);
+        when(printed.contains(words), printed)
+    });
 }
 
 #[test]
@@ -95,6 +102,51 @@ fn leaving_one_hub_keeps_the_other() {
     refused(&n2.get(&format!("{HUB}/registry")), 404, "unknown_hub");
     assert_eq!(n2.get("/v1/hubs/other/registry"), (200, json!({})));
     assert_eq!(client(&n2, &["leave-hub", "--hub", "demo"]).0, 1);
+}
+
+#[test]
+fn a_node_is_drained_only_when_all_its_hubs_are_empty() {
+    let [n1, n2] = cluster_with(["n1", "n2"], &["--hub", "demo", "--hub", "other"]);
+    let children = Vec::from_iter((0..20).map(|n| json!({"id": format!("c{n}"), "kind": "counter"})));
+    assert_eq!(n1.post("/v1/hubs/other/children", &json!({ "children": children })).0, 200);
+    until("n1 runs children of the other hub", || {
+        let (_, hubs) = n1.get("/v1/hubs");
+        when(hubs[1]["running"]["n1"].is_u64() && hubs[1]["running"]["n2"].is_u64(), hubs)
+    });
+
+    let (status, printed) = client(&n1, &["drain", "n1"]);
+    assert!(status == 1 && printed.contains("n1 is not drained: hub other still has"), "{printed}");
+    assert!(!printed.contains("none runs there"), "{printed}");
+    doctor_prints(&n2, "warning draining (hub demo; n1; reported by n1, n2): n1 is not drained yet: hub other");
+
+    assert_prints(&n1, &["undrain", "n1"], "n1 gets children again");
+    assert_prints(&n1, &["drain", "n1", "--hub", "demo"], "warning: n1 is not drained: hub other still has");
+    assert_prints(&n1, &["drain", "n1", "--hub", "other"], "none runs there any more");
+    doctor_prints(&n2, "n1 is drained");
+}
+
+#[test]
+fn a_drain_names_the_child_that_stays() {
+    let [n1, n2] = cluster(["n1", "n2"]);
+    assert_prints(&n1, &["set-labels", "gpu"], "n1 has gpu");
+    assert_prints(&n1, &["start", "picky", "--kind", "counter", "--requires", "gpu"], "n1");
+
+    let reason = "picky stays, because no other node that takes children has its required labels (gpu)";
+    let (status, printed) = client(&n1, &["drain", "n1", "--timeout", "200"]);
+    assert!(status == 1 && printed.contains(reason), "{printed}");
+    doctor_prints(&n2, reason);
+
+    assert_prints(&n1, &["stop", "picky"], "picky stopped");
+    let (status, printed) = client(&n1, &["stop", "picky"]);
+    assert!(status == 1 && printed.contains("it was stopped already"), "{printed}");
+    doctor_prints(&n2, "n1 is drained");
+}
+
+#[test]
+fn doctor_names_a_node_that_is_down_before_its_reporters() {
+    let [n1, _n2, n3] = cluster(["n1", "n2", "n3"]);
+    n3.kill();
+    doctor_prints(&n1, "error node_down (n3; reported by n1, n2): ");
 }
 
 #[test]

@@ -1,10 +1,10 @@
 // The operator's commands. Each asks for a confirmation, and acts on the hub, node and child that the question named.
 import { messageOf, request } from './api.js';
 import { nodesOf } from './cluster.js';
-import { byId, childName, h, nodeName, show } from './dom.js';
+import { byId, childName, h, nodeName, prose, show } from './dom.js';
 import { own, state } from './state.js';
 import { refresh } from './sync.js';
-import { children, sentence } from './words.js';
+import { children, counted, number, sentence, stopFailure } from './words.js';
 
 /** @typedef {import('./dom.js').Content} Content */
 
@@ -64,20 +64,29 @@ function confirm({ verb, subject, body, isGrave = false, isPossible = true }, ac
  * Cordons or drains the node that serves the page, or undoes that.
  * @param {string} action
  */
-export function steer(action) {
+export async function steer(action) {
   if (!state.overview) return;
-  const { hub, self } = state.overview;
+  const { hub, hubs, self } = state.overview;
   const running = children(own(hub.running, self.node) ?? 0);
   const words = {
     cordon: ['Cordon', `It keeps its ${running}, and gets no new ones.`, ' is cordoned.'],
     uncordon: ['Uncordon', 'It gets new children again. Those placed elsewhere meanwhile stay there.', ' is uncordoned.'],
-    drain: ['Drain', `Its ${running} will move to the other nodes. It stays a member, and gets none until you undrain it.`, ' is draining.'],
+    drain: ['Drain', 'It stays a member, and gets no children until you undrain it.', ' is draining.'],
     undrain: ['Undrain', 'It takes its share of the children again, and they move back.', ' is undrained.'],
   }[action];
   if (!words) return;
   const [verb, effect, done] = words;
-  const body = [h('p', {}, effect), action === 'drain' && restartNote()];
-  confirm({ verb, subject: nodeName(self.node), body, isGrave: action === 'drain' }, async () => {
+  const body = [h('p', {}, effect)];
+  if (action === 'drain') {
+    try {
+      body.unshift(...drainForecast(await request(['hubs', hub.name, 'drain'], { boot: self.boot })));
+    } catch (error) {
+      return toast('bad', sentence(messageOf(error)));
+    }
+    body.push(...otherHubNotes(hubs.filter(({ name }) => name !== hub.name), self.node));
+  }
+
+  confirm({ verb, subject: nodeName(self.node), body: [...body, action === 'drain' && restartNote()], isGrave: action === 'drain' }, async () => {
     // The drain continues after its timeout, and the node's card shows the progress.
     const query = action === 'drain' ? { timeout_ms: 0 } : {};
     await request(['hubs', hub.name, action], { method: 'POST', query, boot: self.boot });
@@ -85,10 +94,29 @@ export function steer(action) {
   });
 }
 
+/** @param {import('./state.js').Remaining} remaining */
+function drainForecast({ children: count, shards, staying, staying_total: total }) {
+  const all = shards ? `${children(count)} and ${counted(shards, 'shard')}` : children(count);
+  const unnamed = total - staying.length;
+  return [
+    h('p', {}, total ? `Of its ${all}, ${number(total)} cannot move.` : `It hands its ${all} to the other nodes.`),
+    ...staying.map(({ id, reason }) => h('p', { class: 'warn-text' }, childName(id), prose(` stays: ${reason}.`))),
+    ...(unnamed > 0 ? [h('p', { class: 'warn-text' }, `${number(unnamed)} more stay.`)] : []),
+  ];
+}
+
+/**
+ * @param {import('./state.js').Hub[]} hubs
+ * @param {string} node
+ */
+function otherHubNotes(hubs, node) {
+  return hubs.filter(({ running }) => own(running, node)).map(({ name }) =>
+    h('p', { class: 'warn-text' }, 'It keeps its children of the hub ', h('bdi', {}, name), ': drain that too before you switch it off.'));
+}
+
 function restartNote() {
-  const { migration } = state.settings;
-  const keepsState = !migration || /handover(?!=false)/.test(migration);
-  return !keepsState && h('p', { class: 'soft' }, 'This hub has no handover: a child that moves starts afresh, unless it is durable.');
+  const lacksHandover = /handover=false|^autonomous/.test(state.settings.migration ?? '');
+  return lacksHandover && h('p', { class: 'soft' }, 'This hub has no handover: a child that moves starts afresh, unless it is durable.');
 }
 
 export function migrate() {
@@ -124,7 +152,7 @@ export function stop() {
   const body = h('p', {}, 'All its copies end, and the hub forgets its spec. This page cannot start it again.');
   confirm({ verb: 'Stop', subject: childName(id), body, isGrave: true }, async () => {
     const { errors } = await request(['hubs', hub, 'children'], { method: 'DELETE', body: { ids: [id] } });
-    if (errors.length) throw new Error(`the stop failed: ${errors[0].reason}`);
+    if (errors.length) throw new Error(stopFailure(errors[0]));
     return [childName(id), ' was stopped.'];
   });
 }

@@ -1,16 +1,19 @@
-// Condenses a hub's events into a short history: a copy that ends on one node and starts on another is a move, and like
-// events within a few seconds share one entry. Pure: the caller passes the time.
+// Condenses a hub's events into a short history: a copy that ends on one node and starts on another is a move, unless
+// the node reports that its state is gone. Like events within a few seconds share one entry. Pure: the caller passes
+// the time.
 
 /**
  * @typedef {{event: string, id?: string, node?: string, reason?: string, [field: string]: any}} HubEvent
  * @typedef {{what: string, node?: string, to?: string, text?: string}} Subject
- * @typedef {Subject & {key: number, at: number, last: number, count: number, ids: string[], ofShards: boolean}} Entry
- *   `ids` has the first few of the `count` children.
- * @typedef {{what: 'started' | 'ended', node: string, entry: Entry, at: number}} Half One half of a possible move.
+ * @typedef {Subject & {key: number, at: number, last: number, count: number, ids: string[], ofShards: boolean,
+ *   isPolled?: boolean}} Entry `ids` has the first of the `count` children.
+ * @typedef {{what: 'started' | 'ended' | 'dropped', node: string, at: number, pid?: string, fate?: string,
+ *   entry?: Entry}} Half One half of a possible move, or the news that the child's state was dropped. `fate` is the
+ *   node's reason why an ended copy has left no state.
  */
 
 const ENTRIES = 200;
-const NAMED = 2;
+const NAMED = 200;
 /** The most children whose halves are kept. */
 const HALVES = 200_000;
 /** In milliseconds: how long an entry takes further events, and how far apart the halves of a move may be. */
@@ -23,6 +26,38 @@ const TOGETHER = 1_000;
 const OF_A_CHILD = [
   'child_start_failed', 'restart_intensity_reached', 'child_superseded', 'migration_deferred', 'migration_failed',
 ];
+/** The changes of nodes that follow the moves of their children. All others cause moves. */
+const AFTER_MOVES = ['left', 'parted'];
+
+/**
+ * The earlier half that belongs to a new one.
+ * @param {Half} half
+ * @param {Half[]} halves
+ */
+function counterpart({ what, node, pid }, halves) {
+  const here = halves.find((it) => it.node === node);
+  const others = halves.filter((it) => it !== here);
+  if (what === 'started') return [here, ...others].find((it) => it?.what === 'ended');
+
+  // A restarted node may report its new copy before this node has removed the old one.
+  if (here?.what === 'started' && here.pid !== pid) return here;
+  return others.find((it) => it.what === 'started' && (!here || it.at - here.at > TOGETHER));
+}
+
+/**
+ * What an end and a start amount to.
+ * @param {Half} end
+ * @param {Half} start
+ * @param {boolean} isDropped
+ * @returns {Subject}
+ */
+function outcome(end, start, isDropped) {
+  const way = { node: end.node, to: start.node };
+  if (end.fate === 'node_lost') return { what: 'taken_over', ...way };
+  if (end.node === start.node) return { what: 'restarted', node: end.node };
+  if (end.fate === 'no_handover') return { what: 'reset', ...way, text: 'This hub has no handover.' };
+  return { what: end.fate || isDropped ? 'reset' : 'moved', ...way };
+}
 
 export class Activity {
   /** @type {Entry[]} The newest first. */
@@ -45,8 +80,13 @@ export class Activity {
    */
   receive(event, now) {
     const { event: what, id = '', node = '' } = event;
-    if (what === 'child_registered') this.#pair('started', id, node, now);
-    else if (what === 'child_unregistered') this.#pair('ended', id, node, now);
+    if (event.state_lost && what !== 'child_unregistered') {
+      this.#halves.set(id, [...this.#halvesOf(id, now), { what: 'dropped', node: '', at: now }]);
+    }
+
+    if (what === 'child_registered') this.#pair(id, { what: 'started', node, pid: event.pid, at: now });
+    else if (what === 'child_unregistered') this.#pair(id, { what: 'ended', node, pid: event.pid, fate: event.state_lost, at: now });
+    else if (what === 'migration_failed' && event.state_lost) this.add({ what: 'state_lost', node, text: event.reason }, now, id);
     else if (what === 'child_pid_updated') this.#restarted(id, node, now);
     else if (what === 'child_role_changed') this.add({ what, node, text: event.role }, now, id);
     else if (OF_A_CHILD.includes(what)) this.add({ what, node, text: event.reason }, now, id);
@@ -65,22 +105,49 @@ export class Activity {
    * @param {import('./state.js').Overview} after
    */
   compare(before, after) {
-    const states = new Map(before.members.map(({ name, state }) => [name, state]));
-    for (const { name, state } of after.members) {
-      if (state !== (states.get(name) ?? 'up')) this.add({ what: state, node: name }, after.at);
+    const add = (/** @type {Subject} */ subject) => this.#addPolled(subject, before.at, after.at);
+    const members = new Map(before.members.map((member) => [member.name, member]));
+    for (const { name, state, boot } of after.members) {
+      const was = members.get(name) ?? { state: 'up', boot };
+      if (boot !== was.boot) add({ what: 'rebooted', node: name });
+      if (state !== (boot === was.boot ? was.state : 'up')) add({ what: state, node: name });
     }
     for (const { name, state } of after.members) {
       const [was, is] = [before, after].map(({ hub }) => hub.nodes.includes(name));
-      if (was !== is && state === 'up') this.add({ what: is ? 'joined' : 'parted', node: name }, after.at);
+      if (was !== is && state === 'up') add({ what: is ? 'joined' : 'parted', node: name });
     }
     const steering = new Map(Object.entries(before.steering.nodes));
     for (const [node, is] of Object.entries(after.steering.nodes)) {
       const was = steering.get(node) ?? is;
-      if (is.draining !== was.draining) this.add({ what: is.draining ? 'drain' : 'undrain', node }, after.at);
-      if (is.cordoned !== was.cordoned) this.add({ what: is.cordoned ? 'cordon' : 'uncordon', node }, after.at);
+      if (is.draining !== was.draining) add({ what: is.draining ? 'drain' : 'undrain', node });
+      if (is.cordoned !== was.cordoned) add({ what: is.cordoned ? 'cordon' : 'uncordon', node });
     }
     const { paused } = after.steering;
-    if (paused !== before.steering.paused) this.add({ what: paused ? 'pause' : 'resume' }, after.at);
+    if (paused !== before.steering.paused) add({ what: paused ? 'pause' : 'resume' });
+  }
+
+  /**
+   * Adds a change that happened between two reads. The events that it caused arrived sooner, so it goes before them.
+   * @param {Subject} subject
+   * @param {number} since
+   * @param {number} now
+   */
+  #addPolled(subject, since, now) {
+    const mayFollow = (/** @type {Entry | undefined} */ entry) => entry && !entry.isPolled && entry.at >= since;
+    let place = 0;
+    while (!AFTER_MOVES.includes(subject.what) && mayFollow(this.entries[place])) place += 1;
+
+    const at = Math.min(now, this.entries[place - 1]?.at ?? now);
+    this.#insert(place, { ...subject, key: this.#keys++, at, last: at, count: 1, ids: [], ofShards: false, isPolled: true });
+  }
+
+  /**
+   * @param {number} place
+   * @param {Entry} entry
+   */
+  #insert(place, entry) {
+    this.entries.splice(place, 0, entry);
+    this.entries.length = Math.min(this.entries.length, ENTRIES);
   }
 
   /**
@@ -97,8 +164,7 @@ export class Activity {
     let entry = (id === undefined ? this.entries.slice(0, 1) : this.entries).find(isLike);
     if (!entry) {
       entry = { ...subject, key: this.#keys++, at: now, last: now, count: 0, ids: [], ofShards };
-      this.entries.unshift(entry);
-      this.entries.length = Math.min(this.entries.length, ENTRIES);
+      this.#insert(0, entry);
     }
     entry.last = now;
     if (id !== undefined && entry.ids.includes(id)) return entry;
@@ -108,28 +174,25 @@ export class Activity {
   }
 
   /**
-   * @param {'started' | 'ended'} what
    * @param {string} id
-   * @param {string} node
-   * @param {number} now
+   * @param {Half} half
    */
-  #pair(what, id, node, now) {
+  #pair(id, half) {
+    const { what, node, at: now } = half;
     const halves = this.#halvesOf(id, now);
-    const here = halves.find((half) => half.node === node);
-    const others = halves.filter((half) => half !== here);
-    const other =
-      what === 'started'
-        ? [here, ...others].find((half) => half?.what === 'ended')
-        : others.find((half) => half.what === 'started' && (!here || half.at - here.at > TOGETHER));
-    const rest = others.filter((half) => half !== other);
-    if (other) {
-      this.#withdraw(other.entry, id);
-      const [from, to] = what === 'started' ? [other.node, node] : [node, other.node];
-      this.add(from === to ? { what: 'restarted', node } : { what: 'moved', node: from, to }, now, id);
-    } else {
-      rest.push({ what, node, entry: this.add({ what, node }, now, id), at: now });
+    const other = counterpart(half, halves);
+    const rest = halves.filter((it) => it !== other && it.node !== node);
+    if (!other) {
+      const entry = this.add({ what: half.fate === 'node_lost' ? 'lost' : what, node }, now, id);
+      this.#halves.set(id, [...rest, { ...half, entry }]);
+      return;
     }
-    this.#halves.set(id, rest);
+
+    const [end, start] = what === 'started' ? [other, half] : [half, other];
+    const isDropped = rest.some((it) => it.what === 'dropped');
+    this.#withdraw(other.entry, id);
+    this.add(outcome(end, start, isDropped), now, id);
+    this.#halves.set(id, rest.filter((it) => it.what !== 'dropped'));
   }
 
   /**
@@ -159,10 +222,11 @@ export class Activity {
   }
 
   /**
-   * @param {Entry} entry
+   * @param {Entry | undefined} entry
    * @param {string} id
    */
   #withdraw(entry, id) {
+    if (!entry) return;
     entry.ids = entry.ids.filter((named) => named !== id);
     entry.count -= 1;
     if (entry.count <= 0) this.entries = this.entries.filter((it) => it !== entry);

@@ -1,7 +1,7 @@
 // Shows the cluster: the header, warnings, the summary, and the nodes.
 import { hasToken } from './api.js';
-import { badge, byId, h, hue, nodeName, show, showOptions, visible } from './dom.js';
-import { banner, errorBanners, findingsButton, found, isOfTheStore, titleOf } from './health.js';
+import { badge, byId, h, hue, nodeName, prose, show, showOptions, visible } from './dom.js';
+import { banner, errorBanners, findingAbout, findingsButton, found, isOfTheStore, titleOf } from './health.js';
 import { openTab, own, state } from './state.js';
 import { counted, differences, nodeNames, number, sentence, time } from './words.js';
 
@@ -53,7 +53,9 @@ function condition({ hub }, nodes) {
   if (!state.counts || !state.health) return ['idle', 'Checking', ''];
   if (state.counts.children.running < state.counts.children.total) return ['warn', 'Degraded', 'Some children do not run'];
   if (warnings.length) return ['warn', 'Serving', `Needs attention: ${[...new Set(warnings.map(titleOf))].slice(0, 2).join(', ').toLowerCase()}`];
-  return ['good', 'Healthy', `${counted(state.health.nodes.length, 'node')} checked`];
+  const losses = found('note').filter(({ check }) => check === 'node_lost').flatMap(({ about = [] }) => about);
+  const past = losses.length ? `; lost ${[...new Set(losses)].join(', ')} in the last hour` : '';
+  return ['good', 'Healthy', `${counted(state.health.nodes.length, 'node')} checked${past}`];
 }
 
 /**
@@ -133,8 +135,10 @@ function banners(overview) {
   if (!overview) return [];
   const { lock, other_settings: others = {} } = overview.hub;
   return [
+    state.missingHub && banner('warn', 'No such hub.', nodeName(overview.self.node), ' is not in the hub ', h('bdi', {}, state.missingHub),
+      ', so the page shows ', h('bdi', {}, state.hub), '.'),
     lock && banner('bad', 'The hub is locked.', sentence(lock.message), ' ', sentence(lock.hint)),
-    ...errorBanners(['node_down', 'other_settings', lock ? 'locked' : '']),
+    ...errorBanners(['other_settings', lock ? 'locked' : '']),
     ...Object.entries(others).map(([node, fields]) =>
       banner('warn', 'Settings differ.', nodeName(node), ' does not share this hub: ', differences(fields), '.'),
     ),
@@ -157,9 +161,12 @@ function nodeCard(node) {
       h('progress', { max: Math.max(all, 1), value, 'aria-label': `Share of the ${tab}` }),
       h('button', { ...filter, title: `List its ${tab}` }, `${number(value)} ${word}`));
   };
+  // The node decides whether it is drained. Its finding may be older than the count.
+  const isDrained = !running && findingAbout('drained', name);
+  const remains = node.draining && findingAbout('draining', name);
   const notes = [
-    found('error').some((it) => isOfTheStore(it) && it.nodes.includes(name)) && badge('bad', 'store failing'),
-    node.draining && badge('warn', running ? 'draining' : 'drained'),
+    found('error').some((it) => isOfTheStore(it) && (it.about ?? it.nodes).includes(name)) && badge('bad', 'store failing'),
+    node.draining && badge('warn', isDrained ? 'drained' : 'draining'),
     node.cordoned && badge('warn', 'cordoned'),
     node.state === 'up' && !isInHub && badge('idle', 'not in this hub'),
     node.weight !== 1 && badge('idle', `weight ${node.weight}`),
@@ -174,6 +181,7 @@ function nodeCard(node) {
     isInHub && hasOrdinary() && share('children', 'running'),
     isInHub && !!state.counts?.shards.total && share('shards', 'shards'),
     notes.length > 0 && h('div', { class: 'line wrap', 'data-key': 'notes' }, notes),
+    remains && h('p', { class: 'soft remains', 'data-key': 'remains' }, prose(`${remains.message}.`)),
     node.isSelf && isInHub && h('div', { class: 'line', 'data-key': 'actions' },
       node.cordoned ? act('uncordon', 'Uncordon') : act('cordon', 'Cordon'),
       node.draining ? act('undrain', 'Undrain') : act('drain', 'Drain')),

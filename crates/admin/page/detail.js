@@ -2,7 +2,7 @@
 import { copyName } from './children.js';
 import { badge, byId, childName, h, nodeName, prose, show } from './dom.js';
 import { state } from './state.js';
-import { counted, number, obstacle, ownership, sentence } from './words.js';
+import { counted, number, obstacle, ownership, requirement, sentence } from './words.js';
 
 /** @typedef {import('./dom.js').Content} Content */
 
@@ -103,7 +103,7 @@ export function showDetail() {
     ...(why?.served_by ? fact('Served by', nodeName(why.served_by), ', in place of its shard') : []),
     ...(selected.durable ? fact('Shard', childName(placed ?? '')) : []),
     ...fact('Runs on', child.placements.length ? child.placements.map(copyName) : h('span', { class: 'warn-text' }, 'no node')),
-    ...(why ? fact('Why', h('p', {}, ownership(why)), why.obstacles.map((it) => h('p', { class: 'warn-text' }, obstacle(it)))) : []),
+    ...(why ? fact('Why', h('p', {}, ownership(why), requirement(why)), why.obstacles.map((it) => h('p', { class: 'warn-text' }, obstacle(it)))) : []),
   ];
   show(
     byId('detail'),

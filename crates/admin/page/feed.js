@@ -1,11 +1,11 @@
 // Shows the hub's activity.
 import { byId, childName, h, listed, nodeName, prose, show } from './dom.js';
 import { state } from './state.js';
-import { children, counted, sentence, time } from './words.js';
+import { children, counted, number, sentence, time } from './words.js';
 
 /**
  * Each kind of entry, with its tone and its words. In these, `$c` stands for the children, `$n` for the node, `$t` for
- * the target of a move, and `$e` for a number of events.
+ * the target of a move, `$p` for "its" or "their", and `$e` for a number of events.
  * @type {Record<string, [string, string]>}
  */
 const WORDS = {
@@ -13,6 +13,9 @@ const WORDS = {
   ended: ['idle', '$c ended on $n'],
   moved: ['move', '$c moved from $n to $t'],
   restarted: ['warn', '$c restarted on $n'],
+  lost: ['bad', '$c went down with $n'],
+  taken_over: ['bad', '$c restarted on $t without $p state, after the loss of $n'],
+  reset: ['warn', '$c of $n restarted on $t without $p state'],
   child_role_changed: ['move', '$c changed role on $n'],
   child_start_failed: ['bad', '$c failed to start'],
   restart_intensity_reached: ['bad', '$c restarted too often'],
@@ -23,6 +26,7 @@ const WORDS = {
   joined: ['good', '$n joined the hub'],
   parted: ['warn', '$n left the hub'],
   up: ['good', '$n is up'],
+  rebooted: ['warn', '$n has restarted'],
   suspect: ['warn', '$n is suspected of having failed'],
   down: ['bad', '$n is down'],
   left: ['idle', '$n left the cluster'],
@@ -44,29 +48,48 @@ const WORDS = {
   gap: ['idle', 'The page reconnected, and may have missed events'],
 };
 
+/** @type {typeof WORDS} The words that differ for shards, whose children's states are in the store. */
+const OF_SHARDS = {
+  taken_over: ['warn', '$c restarted on $t, after the loss of $n'],
+  reset: WORDS.moved,
+};
+
+/** How many children an entry names until it is opened. */
+const NAMED = 2;
+
 /** @param {string} id */
 const link = (id) => h('button', { class: 'link', 'data-action': 'select', 'data-id': id, tabindex: -1 }, childName(id));
 
 /** @param {import('./activity.js').Entry} entry */
-function item({ what, key, at, count, ids, ofShards, node = '', to = '', text }) {
-  // A node names itself as the target if no other could take the state.
-  const isLost = what === 'migration_failed' && node === state.overview?.self.node;
-  const [tone, words] = WORDS[isLost ? 'state_lost' : what] ?? ['idle', what];
+function names({ key, count, ids }) {
+  const isOpen = state.openEntries.has(key);
+  const shown = isOpen ? ids : ids.slice(0, NAMED);
+  const toggle = { class: 'link', 'data-action': 'entry', 'data-key': key, 'aria-expanded': String(isOpen) };
+  return h('p', { class: 'soft names' },
+    listed(shown.map(link)),
+    count > shown.length && ` and ${number(count - shown.length)} more`,
+    ids.length > NAMED && [' ', h('button', toggle, isOpen ? 'Hide' : 'Show')]);
+}
+
+/** @param {import('./activity.js').Entry} entry */
+function item(entry) {
+  const { what, key, at, count, ids, ofShards, node = '', to = '', text } = entry;
+  const [tone, words] = (ofShards && OF_SHARDS[what]) || WORDS[what] || ['idle', what];
   const isOne = count === 1 && ids.length === 1;
   const parts = words.split(/(\$.)/).map((part) => {
     if (part === '$c') return isOne ? link(ids[0]) : h('strong', {}, ofShards ? counted(count, 'shard') : children(count));
+    if (part === '$p') return count === 1 ? 'its' : 'their';
     if (part === '$e') return counted(count, 'event');
     return part === '$n' || part === '$t' ? nodeName(part === '$n' ? node : to) : part;
   });
-  const more = count > ids.length && ', …';
   return h(
     'li',
     { 'data-key': key, class: tone },
     h('time', {}, time(at)),
     h('div', {},
       h('p', {}, parts),
-      text && h('p', { class: 'soft' }, prose(text)),
-      !isOne && !ofShards && ids.length > 0 && h('p', { class: 'soft names' }, listed(ids.map(link)), more)),
+      text && !(ofShards && what === 'reset') && h('p', { class: 'soft' }, prose(text)),
+      !isOne && !ofShards && ids.length > 0 && names(entry)),
   );
 }
 

@@ -41,9 +41,23 @@ export function errorBanners(shown) {
     const first = causes.get(key) ?? finding;
     causes.set(key, { ...first, nodes: [...new Set([...first.nodes, ...finding.nodes])].sort() });
   }
-  return [...causes.values()].slice(0, BANNERS).map((it) =>
-    banner('bad', titleOf(it), it.nodes.length > 0 && ['on ', ...nodeNames(it.nodes), '. '], sentence(it.message), ' ', advice(it.remedy)));
+  return [...causes.values()].slice(0, BANNERS).map(errorBanner);
 }
+
+/** @param {Finding} finding */
+function errorBanner(finding) {
+  const { about, nodes, message, remedy } = finding;
+  // The message of a finding about other nodes names them, so its reporters would only mislead.
+  const place = !about && nodes.length > 0 && ['on ', ...nodeNames(nodes), '. '];
+  return banner('bad', titleOf(finding) + (place ? '' : '.'), place, sentence(message), ' ', advice(remedy));
+}
+
+/**
+ * The finding of a check about a node.
+ * @param {string} check
+ * @param {string} node
+ */
+export const findingAbout = (check, node) => state.health?.findings.find((it) => it.check === check && it.about?.includes(node));
 
 /** The button that opens all findings. */
 export function findingsButton() {
@@ -57,7 +71,8 @@ export function showFindings() {
   show(byId('checked'), 'Checked ', nodeNames(nodes), '. ', sentence('`process-hub doctor` prints the same'));
   show(byId('finding-list'), findings.map((it) =>
     h('li', { 'data-key': it.check },
-      h('div', { class: 'line' }, badge(TONES[it.level], it.level), h('strong', {}, titleOf(it)), h('span', { class: 'end' }, nodeNames(it.nodes))),
+      h('div', { class: 'line wrap' }, badge(TONES[it.level], it.level), h('strong', {}, titleOf(it)), nodeNames(it.about ?? []),
+        it.nodes.length > 0 && h('span', { class: 'soft end' }, 'reported by ', nodeNames(it.nodes))),
       h('div', {}, sentence(it.message)),
       h('div', { class: 'soft' }, advice(it.remedy)))));
 }

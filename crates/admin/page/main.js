@@ -111,6 +111,10 @@ const ACTIONS = {
   previous: () => state.cursors.length && browse({ cursors: state.cursors.slice(0, -1) }),
   select: ({ id = '', durable }) => select({ id, durable }),
   deselect: () => select(undefined),
+  entry: ({ key }) => {
+    if (!state.openEntries.delete(Number(key))) state.openEntries.add(Number(key));
+    draw();
+  },
   steer: (data) => steer(data.steer ?? ''),
   migrate,
   stop,

@@ -3,7 +3,7 @@ import { Activity } from './activity.js';
 
 /**
  * @typedef {{node: string, boot: string, cluster: string}} Health
- * @typedef {{name: string, state: string}} Member
+ * @typedef {{name: string, state: string, boot: string}} Member
  * @typedef {{setting: string, here: string, there: string}} Difference
  * @typedef {{needed: number, margin: number, counting: string[], leaving: string[], waiting: string[],
  *   absent: string[]}} Quorum
@@ -12,9 +12,12 @@ import { Activity } from './activity.js';
  * @typedef {{weight: number, labels: string[], cordoned: boolean, draining: boolean}} NodeSteering
  * @typedef {{paused: boolean, guided?: boolean, nodes: Record<string, NodeSteering>}} Steering
  * @typedef {{self: Health, members: Member[], hubs: Hub[], hub: Hub, steering: Steering, at: number}} Overview
+ *   `at` is when the page asked for it.
  * @typedef {{total: number, running: number, nodes?: Record<string, number>}} Count
  * @typedef {{level: 'error' | 'warning' | 'note', check: string, hub: string | null, nodes: string[], message: string,
- *   remedy: string, cause?: string}} Finding
+ *   remedy: string, cause?: string, about?: string[]}} Finding `nodes` report it. `about` has the nodes that it concerns,
+ *   if those are others.
+ * @typedef {{children: number, shards: number, staying: {id: string, reason: string}[], staying_total: number}} Remaining
  * @typedef {{calls: number, errors: number, p50_ms: number | null, p99_ms: number | null}} Point
  * @typedef {{kind: string, durable: boolean, now: Point, history: Point[], busiest: {id: string, calls: number}[],
  *   last_error: string | null, work?: WorkTraffic[]}} KindTraffic
@@ -30,7 +33,7 @@ import { Activity } from './activity.js';
  * @typedef {{by: string, nodes?: string[]}} Rule
  * @typedef {{what: string, node?: string, nodes?: string[], reason?: string, differs?: Difference[],
  *   takeover_ms?: number}} Obstacle
- * @typedef {{id: string, rule: Rule, owners: string[], obstacles: Obstacle[], served_by?: string,
+ * @typedef {{id: string, rule: Rule, owners: string[], obstacles: Obstacle[], served_by?: string, requires?: string[],
  *   avoided?: {node: string, reason: string}[]}} Explanation
  * @typedef {{deleted: boolean, state: unknown, state_version: number | null, keys: number, unsent: number,
  *   parked?: number, bytes: number, alarms: {name: string, at_ms: number, attempts: number}[],
@@ -81,7 +84,11 @@ export const ofHub = () => ({
   /** @type {Published[]} The last events of the selected child since it was selected. */
   published: [],
   activity: new Activity(isShard),
+  /** @type {Set<number>} The keys of the activity's entries that list all their children. */
+  openEntries: new Set(),
   streamProblem: '',
+  /** The hub that was asked for, if the node lacks it and the page shows another. */
+  missingHub: '',
 });
 
 export const state = { hub: '', needsToken: false, problem: '', ...ofHub() };

@@ -73,14 +73,15 @@ class Poll {
 /** @param {AbortSignal} signal */
 async function readOverview(signal) {
   const get = (/** @type {string[]} */ ...path) => request(path, { signal, timeout: 5_000 });
+  const at = Date.now();
   // All at once, to save a round trip. This one fails if the node has no such hub.
   const steered = state.hub ? get('hubs', state.hub, 'steering') : undefined;
   const [hubs, members, self] = await Promise.all([get('hubs'), get('members'), get('health'), steered?.catch(() => {})]);
   const hub = hubs.find((/** @type {{name: string}} */ it) => it.name === state.hub);
   signal.throwIfAborted();
-  if (!hub && hubs.length) return openHub(hubs[0].name);
+  if (!hub && hubs.length) return openHub(hubs[0].name, { missingHub: state.hub });
   if (!hub) throw new ApiError({ code: 'unknown_hub', message: `node \`${self.node}\` is in no hub` });
-  const overview = { self, members, hubs, hub, steering: await steered, at: Date.now() };
+  const overview = { self, members, hubs, hub, steering: await steered, at };
   signal.throwIfAborted();
   const before = state.overview;
   if (before) state.activity.compare(before, overview);
@@ -143,7 +144,7 @@ async function readList(signal) {
   const durable = durableKind();
   const node = place.match(/^on:(.+)/s)?.[1];
   const filters = durable ? { durable } : { shards: tab === 'shards', node, running: place === 'nowhere' ? false : undefined };
-  const listing = await read(signal, ['children'], { limit: PAGE, after: cursors.at(-1), search, ...filters });
+  const listing = await read(signal, ['children'], { limit: PAGE, after: cursors.at(-1), search: search.trim(), ...filters });
   // The children of this page are gone.
   if (!listing.children.length && cursors.pop() !== undefined) return readList(signal);
   Object.assign(state, { listing, listProblem: '' });

@@ -71,6 +71,29 @@ export function ownership({ rule, owners, avoided }) {
 }
 
 /**
+ * The labels that narrow the choice of a child's owners, as a further sentence.
+ * @param {import('./state.js').Explanation} why
+ */
+export const requirement = ({ requires }) => requires && ` It requires a node with these labels: ${requires.join(', ')}.`;
+
+/**
+ * Why a stop has failed.
+ * @param {{reason: string, node?: string | null}} failure
+ */
+export function stopFailure({ reason, node }) {
+  switch (reason) {
+    case 'not_found':
+      return 'the hub has no such child any more: it was stopped already, or has ended';
+    case 'timeout':
+      return 'the stop stands, but the child has not ended in time';
+    case 'node_down':
+      return `the stop stands, but ${node ?? 'a node'} was lost before it confirmed, and may still run the child`;
+    default:
+      return `the stop failed: ${reason}`;
+  }
+}
+
+/**
  * Why a child does not run on its owner.
  * @param {import('./state.js').Obstacle} obstacle
  * @returns {Part[]}

@@ -106,7 +106,7 @@ fn steering() -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/plan", post(steer::plan))
         .route("/v1/hubs/{hub}/cordon", post(steer::cordon))
         .route("/v1/hubs/{hub}/uncordon", post(steer::uncordon))
-        .route("/v1/hubs/{hub}/drain", post(steer::drain))
+        .route("/v1/hubs/{hub}/drain", get(steer::drain_forecast).merge(post(steer::drain)))
         .route("/v1/hubs/{hub}/undrain", post(steer::undrain))
         .route("/v1/hubs/{hub}/leave", post(steer::leave))
         .route("/v1/hubs/{hub}/pause", post(steer::pause))

@@ -6,7 +6,7 @@ pub use crate::handle::bulk::{change_each, rows, states};
 pub use crate::handle::catalog::{detour, store_risks};
 pub use crate::handle::erasing::selector_of;
 pub use crate::handle::inbox::inbox_repair;
-pub use crate::handle::limits::workloads;
+pub use crate::handle::limits::{running_attempts, workloads};
 pub use crate::handle::stored_keys::has_literal_key;
 pub use crate::rewrite::Distortion;
 pub use crate::selector::Selector;

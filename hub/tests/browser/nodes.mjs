@@ -52,6 +52,10 @@ export async function startNode(name, flags) {
       child.kill('SIGKILL');
       await exited;
     },
+    async leave() {
+      child.kill('SIGTERM');
+      await exited;
+    },
   };
 }
 

@@ -76,12 +76,13 @@ test('a drain, a kill and a lost quorum appear within two seconds', async (t) =>
   await shows(page, '#feed', /children moved from n2 to n1/);
   await shows(page, '#feed', /n2 began to drain/);
   assert.doesNotMatch(await page.innerText('#feed'), /n2 left/);
+  assert.match(await page.innerText('#feed li:last-child'), /n2 began to drain/);
 
   const isDown = async () => (await n1.ask('/members')).some((/** @type {any} */ it) => it.name === 'n3' && it.state === 'down');
   await Promise.all([appears('a kill', isDown, card('n3'), /n3 down/), n3.kill()]);
   await shows(page, '#summary', /Degraded n3 is down.*Margin 0.*2 of 3 up.*60 running/);
   await shows(page, card('n1'), /60 running/);
-  await shows(page, '#feed', /children moved from n3 to n1/);
+  await shows(page, '#feed', /children restarted on n1 without their state, after the loss of n3/);
   await shows(page, '#rows', /^(c\d+ counter n1 running ?){60}$/);
 
   const isLocked = async () => (await n1.ask('/hubs'))[0].locked;
@@ -237,12 +238,18 @@ test('the calls through another node are shown by kind, and lead to the busiest 
   })();
   await shows(page, '#traffic', /from all nodes.*counter Busiest c1 .*tally durable Busiest <b> \S+ calm .* 0 errors\/s [\d.]+ m?s median/);
   await shows(page, '#traffic', /Its turns [1-9][\d.]* turns\/s .* 0 failures\/s/);
+  for (const width of [1_280, 390]) {
+    await page.setViewportSize({ width, height: 900 });
+    const cut = await page.locator('html, .chart p').evaluateAll((all) => all.filter((it) => it.scrollWidth > it.clientWidth).length);
+    assert.equal(cut, 0, `figures are cut off at ${width} px`);
+  }
+  await page.setViewportSize({ width: 1_440, height: 900 });
   await page.locator('#kinds').getByRole('button', { name: '<b>' }).click();
   await shows(page, '#detail', /Alarms later-1 at .*Events \d+ \{"value":\d+\}/);
   await n2.ask('/hubs/demo/drain', {});
   await shows(page, '#feed', /\d+ shards moved from n2 to n1/);
   await page.keyboard.press('f');
-  await shows(page, '#findings', /Checked n1, n2.*warning Drained n1, n2/);
+  await shows(page, '#findings', /Checked n1, n2.*warning Drained n2 reported by n1, n2/);
 });
 
 test('the page works behind a plain nginx, also under a prefix', async (t) => {
@@ -316,7 +323,7 @@ test('a large registry is searched and paged, and explains a child that cannot r
   await page.getByRole('button', { name: 'Show the 1 not running' }).click();
   await lists(page, ['picky']);
   await page.locator('#rows tr').click();
-  await shows(page, '#detail', /No eligible node.*Requires gpu/);
+  await shows(page, '#detail', /Why .*requires a node with these labels: gpu.*No eligible node.*Requires gpu/);
 });
 
 test('each hub of a node has its own view and address', async (t) => {
@@ -329,6 +336,92 @@ test('each hub of a node has its own view and address', async (t) => {
   assert.match(page.url(), /#hub=other$/);
   await page.goto(`${n1.admin}/v1/page/#hub=demo&child=c1`);
   await shows(page, '#detail', /^c1 .*Runs on n1/);
+  await page.goto(`${n1.admin}/v1/page/#hub=<i>gone</i>&child=c1`);
+  await shows(page, '#banners', /n1 is not in the hub <i>gone<\/i>, so the page shows demo/);
+});
+
+test('a crash is no move, and its finding names the node that is down', async (t) => {
+  const [n1, , n3] = await startCluster(t, 3);
+  await n1.start(named(200));
+  const page = await open(t, n1.admin);
+  await shows(page, '#summary', /200 running/);
+  await n3.kill();
+  await shows(page, '#feed', /children restarted on n2 without their state, after the loss of n3/);
+  await shows(page, '#banners', /^Node down\. Nodes are down: n3\. Restart or reconnect them/);
+  await shows(page, '#rows', /^(c\d+ counter n[12] running ?){100}$/);
+  assert.doesNotMatch(await page.innerText('#feed'), /moved/);
+
+  const entry = page.locator('#feed li', { hasText: 'restarted on n2' }).first();
+  await entry.getByRole('button', { name: 'Show' }).click();
+  assert.equal(await entry.locator('.id').count(), parseInt(await entry.locator('strong').innerText()));
+  await page.keyboard.press('f');
+  await shows(page, '#findings', /Node down n3 reported by n1, n2/);
+});
+
+test('a quick restart is named, and an orderly leave is a move', async (t) => {
+  const [n1, n2] = await startCluster(t, 2);
+  await n1.start(named(40));
+  const page = await open(t, n1.admin);
+  await shows(page, '#summary', /40 running/);
+  await n2.kill();
+  const again = await startNode('n2', ['--listen', n2.listen, '--join', n1.listen]);
+  t.after(again.kill);
+  await shows(page, '#feed', /n2 has restarted/);
+  await shows(page, '#feed', /without their state, after the loss of n2/);
+  await shows(page, card('n2'), /up [1-9]\d* running/);
+  await shows(page, '#condition', /lost n2 in the last hour|overloaded/);
+
+  await page.reload();
+  await shows(page, '#summary', /40 running/);
+  await again.leave();
+  await shows(page, card('n1'), /40 running/);
+  await shows(page, '#feed', /children moved from n2 to n1/);
+  assert.doesNotMatch(await page.innerText('#feed'), /state|went down/);
+});
+
+test('without handover, a drain restarts the children', async (t) => {
+  const [n1, n2] = await startCluster(t, 2, ['--migration', 'cold:handover=false']);
+  await n1.start(named(20));
+  const page = await open(t, n1.admin);
+  await shows(page, '#summary', /20 running/);
+  await n2.ask('/hubs/demo/drain', {});
+  await shows(page, '#feed', /children of n2 restarted on n1 without their state This hub has no handover/);
+  assert.doesNotMatch(await page.innerText('#feed'), /moved/);
+});
+
+test('a node is drained only once it is empty in all its hubs', async (t) => {
+  const [n1] = await startCluster(t, 2, ['--hub', 'demo', '--hub', 'other']);
+  const picky = '<b>picky</b>';
+  await n1.ask('/hubs/demo/labels', { labels: ['gpu'] });
+  await n1.start(named(20));
+  await n1.start([picky], { requires: ['gpu'] });
+  await n1.ask('/hubs/other/children', { children: named(20).map((id) => ({ id, kind: 'counter', args: 0 })) });
+  const page = await open(t, n1.admin);
+  await page.getByRole('button', { name: 'Drain', exact: true }).click();
+  await shows(page, '#confirm', /1 cannot move\. <b>picky<\/b> stays: no other node .*\(gpu\).*children of the hub other/);
+  await page.click('#confirm-yes');
+  await shows(page, card('n1'), / 1 running draining .*<b>picky<\/b> stays, because no other node/);
+
+  await n1.ask('/hubs/demo/children', { ids: [picky] }, 'DELETE');
+  await shows(page, card('n1'), / 0 running draining gpu n1 is not drained yet: hub other still has \d+ children there/);
+  await n1.ask('/hubs/other/drain', {});
+  await shows(page, card('n1'), / 0 running drained/);
+});
+
+test('a search ignores spaces around it and any case, and a second stop is explained', async (t) => {
+  const [n1] = await startCluster(t, 1);
+  await n1.start(['Crème', 'Straße', 'counter-17', 'counter-2']);
+  const page = await open(t, n1.admin);
+  for (const [text, id] of [['CRÈME', 'Crème'], ['STRASSE', 'Straße'], ['counter-17 ', 'counter-17']]) {
+    await page.fill('#search', text);
+    await lists(page, [id]);
+  }
+
+  await page.locator('#rows tr').click();
+  await page.getByRole('button', { name: 'Stop', exact: true }).click();
+  await n1.ask('/hubs/demo/children/counter-17', undefined, 'DELETE');
+  await page.click('#confirm-yes');
+  await shows(page, '#confirm-problem', /^The hub has no such child any more/);
 });
 
 test('the page says when its node is gone, and a stale question changes nothing', async (t) => {

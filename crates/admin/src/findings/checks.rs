@@ -214,26 +214,24 @@ fn check_clocks(nodes: &[Report], about: &mut ScopedFindings<'_>) {
 
 fn check_members(node: &Report, about: &mut ScopedFindings<'_>) {
     let with = |state| {
-        list(
-            node.members
-                .iter()
-                .filter(|member| member.state == state)
-                .map(|member| &member.name),
-        )
+        let members = node.members.iter().filter(|member| member.state == state);
+        Vec::from_iter(members.map(|member| &member.name))
     };
 
     let down = with(MemberState::Down);
     let suspect = with(MemberState::Suspect);
     if !down.is_empty() {
+        let message = format!("nodes are down: {}", list(&down));
         let remedy = "restart or reconnect them; remove one that is gone for good with `process-hub forget NAME`";
         // Finding `node_down` (error): while a member is down
-        about.add(Error, "node_down", format!("nodes are down: {down}"), remedy);
+        about.concerning(&down).add(Error, "node_down", message, remedy);
     }
 
     if !suspect.is_empty() {
+        let message = format!("nodes do not answer probes: {}", list(&suspect));
         let remedy = "look for stalls in their logs; if nodes must stall, raise `suspicion`";
         // Finding `node_suspect` (warning): while a member does not answer probes
-        about.add(Warning, "node_suspect", format!("nodes do not answer probes: {suspect}"), remedy);
+        about.concerning(&suspect).add(Warning, "node_suspect", message, remedy);
     }
 }
 

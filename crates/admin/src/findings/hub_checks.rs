@@ -11,7 +11,7 @@ use process_hub_core::status::MemberState;
 use super::Level::{Error, Note, Warning};
 use super::{ScopedFindings, list, work_checks};
 use crate::shared::api::checkup::{HubCheckupRow, HubReport, Report};
-use crate::shared::api::steering::{NodeRow, SettingsRow, SteeringRow};
+use crate::shared::api::steering::{SettingsRow, SteeringRow};
 use crate::shared::api::{HubRow, differences};
 
 /// How long changes may stay unsaved before that is reported. A save takes a second or two, even with a million
@@ -53,11 +53,14 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     // Nodes announce a failing store with a label, even if they give no report.
     for (name, other) in &steering.nodes {
         if other.labels.iter().any(|label| label == "store-failing") && all.iter().all(|it| it.health.node != *name) {
-            about.add(Error, "store_failing", format!("{name} cannot use its store"), "its log has the error");
+            let message = format!("{name} cannot use its store");
+            about
+                .concerning([name])
+                .add(Error, "store_failing", message, "its log has the error");
         }
     }
 
-    check_steering(steering, about);
+    check_steering(all, steering, about);
 
     let Some(own) = own else { return };
     if own.first_start && row.nodes.len() > 1 {
@@ -113,13 +116,14 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut ScopedFindings<
     // The nodes of a locked hub may be linked, and still wait to enter each other's views.
     let waits = |name: &str| row.locked && node.members.iter().any(|it| it.name == name && it.state == MemberState::Up);
     let names = names.filter(|name| !waits(name.as_str()));
-    let unseen = list(names.filter(|name| !row.nodes.contains(name) && !row.other_settings.contains_key(*name)));
+    let unseen =
+        Vec::from_iter(names.filter(|name| !row.nodes.contains(name) && !row.other_settings.contains_key(*name)));
     if !unseen.is_empty() {
         // Finding `split` (error): while a node runs the hub, but is missing from another node's view
-        about.add(
+        about.concerning(&unseen).add(
             Error,
             "split",
-            format!("nodes run, but are not in this view of the hub: {unseen}"),
+            format!("nodes run, but are not in this view of the hub: {}", list(&unseen)),
             "unless they have just started, check the network, --join and --advertise, and read their logs",
         );
     }
@@ -127,7 +131,12 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut ScopedFindings<
     for (other, differs) in &row.other_settings {
         let message = format!("{other} does not share the hub: {}", differences(differs));
         // Finding `other_settings` (error): while a node's settings keep the node out of the hub
-        about.add(Error, "other_settings", message, "restart it with the strategies and the release of the others");
+        about.concerning([other]).add(
+            Error,
+            "other_settings",
+            message,
+            "restart it with the strategies and the release of the others",
+        );
     }
 }
 
@@ -150,7 +159,7 @@ fn quorum(row: &HubRow, about: &mut ScopedFindings<'_>) {
 
     if !quorum.absent.is_empty() {
         // Finding `absent_nodes` (warning): while the quorum's size includes absent nodes
-        about.add(
+        about.concerning(&quorum.absent).add(
             Warning,
             "absent_nodes",
             format!("the quorum's size includes absent nodes: {}", list(&quorum.absent)),
@@ -218,7 +227,7 @@ fn shared_settings(settings: &SettingsRow, about: &mut ScopedFindings<'_>) {
     for (node, wishes) in &settings.waiting {
         let wishes = list(wishes.iter().map(|(name, value)| format!("{name}={value}")));
         // Finding `settings_wait` (warning): while a node's configured setting is not in effect
-        about.add(
+        about.concerning([node]).add(
             Warning,
             "settings_wait",
             format!("{node} is configured with {wishes}, which is not in effect"),
@@ -230,7 +239,7 @@ fn shared_settings(settings: &SettingsRow, about: &mut ScopedFindings<'_>) {
         let names = list(&settings.ordered);
         let nodes = list(settings.overridden.keys());
         // Finding `settings_overridden` (warning): while an operator's order overrides a node's flags
-        about.add(
+        about.concerning(settings.overridden.keys()).add(
             Warning,
             "settings_overridden",
             format!("an order for {names} overrides the flags of {nodes}, which apply again if it is lost"),
@@ -239,21 +248,42 @@ fn shared_settings(settings: &SettingsRow, about: &mut ScopedFindings<'_>) {
     }
 }
 
-fn check_steering(steering: &SteeringRow, about: &mut ScopedFindings<'_>) {
+fn check_steering(all: &[Report], steering: &SteeringRow, about: &mut ScopedFindings<'_>) {
     if steering.paused {
         // Finding `paused` (warning): while rebalancing is paused
         about.add(Warning, "paused", "rebalancing is paused", "process-hub resume");
     }
 
-    let with = |is: fn(&NodeRow) -> bool| list(steering.nodes.iter().filter(|(_, row)| is(row)).map(|(name, _)| name));
-    // Finding `cordoned`, `drained` (warning): while a node is cordoned or drained
-    for (check, nodes, undo) in
-        [("cordoned", with(|row| row.cordoned), "uncordon"), ("drained", with(|row| row.draining), "undrain")]
-    {
-        if !nodes.is_empty() {
-            let remedy = format!("after the maintenance, on each: process-hub {undo} NAME");
-            about.add(Warning, check, format!("nodes are {check}, and take no new children: {nodes}"), remedy);
-        }
+    let cordoned = Vec::from_iter(steering.nodes.iter().filter(|(_, row)| row.cordoned).map(|(name, _)| name));
+    if !cordoned.is_empty() {
+        let message = format!("nodes are cordoned, and take no new children: {}", list(&cordoned));
+        let remedy = "after the maintenance, on each: process-hub uncordon NAME";
+        // Finding `cordoned` (warning): while a node is cordoned
+        about.concerning(&cordoned).add(Warning, "cordoned", message, remedy);
+    }
+
+    for (name, _) in steering.nodes.iter().filter(|(_, row)| row.draining) {
+        check_drain(all, name, &mut about.concerning([name]));
+    }
+}
+
+/// Only the draining node's own report covers all its hubs.
+fn check_drain(all: &[Report], name: &str, about: &mut ScopedFindings<'_>) {
+    let own = all.iter().find(|report| report.health.node == name);
+    let reasons = match own.and_then(|report| report.checkup.remaining.as_ref()) {
+        Some(remaining) => remaining.reasons(),
+        None => vec!["it has not reported what still runs there".to_owned()],
+    };
+
+    if reasons.is_empty() {
+        let message = format!("{name} is drained: it is empty in all its hubs, and takes no new children of this one");
+        // Finding `drained` (warning): while a node drains and is empty in all its hubs, so that it can be switched off
+        about.add(Warning, "drained", message, "after the maintenance, on that node: process-hub undrain NAME");
+    } else {
+        let message = format!("{name} is not drained yet: {}", reasons.join("; "));
+        let remedy = "keep it running; drain it in each of its hubs, and migrate or stop the children that stay";
+        // Finding `draining` (warning): while a node drains, and is not known to be empty in all its hubs
+        about.add(Warning, "draining", message, remedy);
     }
 }
 

@@ -37,6 +37,9 @@ pub struct Finding {
     pub hub: Option<String>,
     /// The nodes that report this finding.
     pub nodes: BTreeSet<String>,
+    /// The nodes that the finding concerns, if those are not simply its reporters.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub about: BTreeSet<String>,
     /// The problem.
     pub message: String,
     /// The operator's next step.
@@ -75,11 +78,13 @@ struct ScopedFindings<'a> {
     findings: &'a mut Findings,
     hub: Option<&'a str>,
     node: Option<&'a str>,
+    /// The nodes that the findings concern, if not `node`.
+    others: BTreeSet<String>,
 }
 
 impl Findings {
     fn about<'a>(&'a mut self, hub: Option<&'a str>, node: Option<&'a str>) -> ScopedFindings<'a> {
-        ScopedFindings { findings: self, hub, node }
+        ScopedFindings { findings: self, hub, node, others: BTreeSet::new() }
     }
 
     /// The findings, the gravest first. Within a level, those that are often mere consequences come last.
@@ -92,6 +97,12 @@ impl Findings {
 }
 
 impl ScopedFindings<'_> {
+    /// The same scope, for findings that its node reports about other nodes.
+    fn concerning(&mut self, others: impl IntoIterator<Item = impl AsRef<str>>) -> ScopedFindings<'_> {
+        let others = others.into_iter().map(|name| name.as_ref().to_owned()).collect();
+        ScopedFindings { findings: self.findings, hub: self.hub, node: self.node, others }
+    }
+
     fn add(&mut self, level: Level, check: &'static str, message: impl Into<String>, remedy: impl Into<String>) {
         let mut symptom = Symptom::new(check, "", "", "");
         symptom.message = message.into();
@@ -102,7 +113,7 @@ impl ScopedFindings<'_> {
     fn add_symptom(&mut self, level: Level, Symptom { check, cause, message, remedy, .. }: Symptom) {
         let hub = self.hub.map(str::to_owned);
         let nodes = BTreeSet::new();
-        let finding = Finding { level, check, hub, nodes, message, remedy, cause };
+        let finding = Finding { level, check, hub, nodes, about: self.others.clone(), message, remedy, cause };
         // If several nodes have the same cause and remedy, the first one's message stands for all.
         let is_alike = |it: &Finding| {
             (&it.check, &it.hub, &it.cause, &it.remedy)

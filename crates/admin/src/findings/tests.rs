@@ -70,6 +70,30 @@ fn assert_rows(rows: &[(Value, &str)]) {
 }
 
 #[test]
+fn a_node_is_drained_only_if_all_its_hubs_are_empty() {
+    let staying = json!([{"id": "picky", "reason": "no other node may take it"}]);
+    for (remaining, expected) in [
+        (json!({"hubs": {"h": {}, "other": {}}}), "n1 is drained"),
+        (json!({"hubs": {"h": {}, "other": {"children": 75}}}), "hub other still has 75 children there"),
+        (json!({"hubs": {"h": {"shards": 2, "attempts": 1}}}), "2 shards and 1 running activity"),
+        (json!({"hubs": {"h": {"children": 1, "staying": staying}}}), "picky stays, because no other node"),
+        (json!({"hubs": {"h": {}}, "instances": 1}), "instances are still stopping"),
+        (json!(null), "has not reported"),
+    ] {
+        let changes = json!({"steering.nodes.n1.draining": true, "checkup.remaining": remaining});
+        let findings = check(&[node("n1", &changes), node("n2", &json!({})), node("n3", &json!({}))], &[], &[]);
+
+        let check = if expected == "n1 is drained" {
+            "warning drained"
+        } else {
+            "warning draining"
+        };
+        assert_eq!(names(&findings), check);
+        assert!(findings[0].message.contains(expected), "{findings:?}");
+    }
+}
+
+#[test]
 fn nodes_are_checked() {
     let certificate =
         |from: u64, until: u64| json!({"checkup.certificate": {"from_ms": from * DAY, "until_ms": until * DAY}});
@@ -184,7 +208,7 @@ fn hubs_are_checked() {
         (json!({"hub.quorum.absent": ["n4"]}), "warning absent_nodes"),
         (json!({"steering.paused": true}), "warning paused"),
         (json!({"steering.nodes.n2.cordoned": true}), "warning cordoned"),
-        (json!({"steering.nodes.n2.draining": true}), "warning drained"),
+        (json!({"steering.nodes.n2.draining": true}), "warning draining"),
         (not_ready("rejected"), "error not_ready"),
         (not_ready("cannot_start"), "error not_ready"),
         (not_ready("joining"), "warning not_ready"),

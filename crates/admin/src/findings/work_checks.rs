@@ -43,7 +43,9 @@ fn symptoms(own: &HubCheckupRow, about: &mut ScopedFindings<'_>) {
             _ => Warning,
         };
 
-        about.add_symptom(level, symptom.clone());
+        // The cause of these symptoms is the name of the node that is gone.
+        let gone = matches!(symptom.check.as_str(), "node_lost" | "leave_lost").then_some(&symptom.cause);
+        about.concerning(gone).add_symptom(level, symptom.clone());
     }
 }
 

@@ -10,7 +10,7 @@ use crate::http::error::ApiError;
 use crate::http::refusals::closed;
 use crate::reports::scan::scan;
 use crate::reports::traffic::Sum;
-use crate::reports::{durables, rows};
+use crate::reports::{durables, remaining, rows};
 use crate::shared::api::checkup::{
     CertificateRow, CheckupRow, HubCheckupRow, HubReport, NotReadyRow, RecentCalls, RecentWork, Report, millis, unix_ms,
 };
@@ -61,6 +61,7 @@ pub(crate) async fn checkup_row(node: &NodeHandle) -> Result<CheckupRow, ApiErro
         timeout_factor: stats.timeout_factor,
         blocked_children: stats.children_blocked,
         hubs,
+        remaining: remaining::on_node(node).await?,
     })
 }
 

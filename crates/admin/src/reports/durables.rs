@@ -15,6 +15,10 @@ pub(crate) fn kinds(hub: &Hub) -> Vec<&'static str> {
     hub.durables().kinds().to_vec()
 }
 
+pub(crate) fn running_attempts(hub: &Hub) -> usize {
+    process_hub_durable::__private::running_attempts(&hub.durables())
+}
+
 pub(crate) fn work(hub: &Hub) -> Vec<NodeWork> {
     let workloads = workloads(&hub.durables());
     let rows = workloads.into_iter().map(|workload| NodeWork {

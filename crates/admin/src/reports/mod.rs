@@ -11,6 +11,7 @@ pub(crate) mod explain;
 pub(crate) mod instances;
 pub(crate) mod peers;
 pub(crate) mod quorum;
+pub(crate) mod remaining;
 pub(crate) mod rows;
 pub(crate) mod scan;
 pub(crate) mod services;

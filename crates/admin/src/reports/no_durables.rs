@@ -9,6 +9,10 @@ pub(crate) fn kinds(_: &Hub) -> Vec<&'static str> {
     Vec::new()
 }
 
+pub(crate) fn running_attempts(_: &Hub) -> usize {
+    0
+}
+
 pub(crate) fn work(_: &Hub) -> Vec<NodeWork> {
     Vec::new()
 }

@@ -4,8 +4,10 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Extension, Path, State};
 use axum::response::Response;
 use futures_util::{StreamExt, stream};
+use process_hub_core::config::Migration;
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
-use process_hub_typed::{HubEvent, NodeHandle};
+use process_hub_core::id::Member;
+use process_hub_typed::{Hub, HubEvent, NodeHandle};
 use serde_json::{Value, json};
 
 use crate::http::error::ApiError;
@@ -21,7 +23,55 @@ pub(crate) async fn events(
     let hub = hub(&node, &path?.0)?;
     let later = stream::unfold(hub.events(), |mut events| async { Some((events.next().await?, events)) });
     let all = stream::iter([HubEvent::View(hub.members().to_vec())]).chain(later);
-    streams.serve(all.map(|event| to_json(&event))).await
+
+    let mut losses = StateLosses { hub, view: Vec::new() };
+    let describe = move |event: HubEvent| {
+        let mut json = to_json(&event);
+        if let Some(cause) = losses.cause(&event) {
+            json["state_lost"] = cause.into();
+        }
+        json
+    };
+    streams.serve(all.map(describe)).await
+}
+
+/// Finds the events after which a child starts without its state, so that no client takes them for a move.
+struct StateLosses {
+    hub: Hub,
+    /// The view as of the last event. The hub's present view may already lack a node that has left in order since.
+    view: Vec<Member>,
+}
+
+impl StateLosses {
+    fn cause(&mut self, event: &HubEvent) -> Option<&'static str> {
+        match event {
+            HubEvent::View(members) => self.view.clone_from(members),
+            HubEvent::Lagged(_) => self.view = self.hub.members().to_vec(),
+            HubEvent::Hook(event) => return self.cause_of_hook(event),
+            _ => {}
+        }
+        None
+    }
+
+    fn cause_of_hook(&self, event: &HookEvent) -> Option<&'static str> {
+        match event {
+            HookEvent::ChildUnregistered { pid, .. } if !self.view.contains(&pid.member()) => Some("node_lost"),
+            HookEvent::ChildUnregistered { .. } if self.hub.is_locked() => Some("locked"),
+            HookEvent::ChildUnregistered { .. } if self.lacks_handover() => Some("no_handover"),
+            HookEvent::ChildSuperseded { .. } => Some("superseded"),
+            // A node names itself as the target if no other could take the state.
+            HookEvent::MigrationFailed { node, .. } if *node == self.hub.member().node => Some("dropped"),
+            _ => None,
+        }
+    }
+
+    /// False for a custom strategy, which decides for each child.
+    fn lacks_handover(&self) -> bool {
+        let settings = self.hub.operator().settings();
+        let text = settings.effective.iter().find(|(name, _)| name == "migration");
+        let migration = text.and_then(|(_, text)| text.parse::<Migration>().ok());
+        migration.is_some_and(|migration| !migration.hands_over())
+    }
 }
 
 fn to_json(event: &HubEvent) -> Value {

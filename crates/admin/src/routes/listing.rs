@@ -24,7 +24,8 @@ const MAX_PAGE_SIZE: usize = 1_000;
 pub(crate) struct Search {
     limit: Option<usize>,
     after: Option<String>,
-    /// Text to search for in the id or kind, ignoring ASCII case. For durable children, a prefix of the id.
+    /// Text to search for in the id or kind, ignoring case and surrounding spaces. For durable children, an exact
+    /// prefix of the id.
     #[serde(default)]
     search: String,
     node: Option<String>,
@@ -102,13 +103,14 @@ pub(crate) async fn children(
 
 async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usize) -> Result<Listing, ApiError> {
     let node = search.node.as_deref().map(node_id).transpose()?;
-    let text = search.search.to_ascii_lowercase();
-    let mut lowered = String::new();
+    let mut text = String::new();
+    fold_case(search.search.trim(), &mut text);
+
+    let mut folded = String::new();
     let filter = move |row: RegistryRow<'_>| {
         let mut has_text = |name: &str| {
-            name.clone_into(&mut lowered);
-            lowered.make_ascii_lowercase();
-            lowered.contains(&text)
+            fold_case(name, &mut folded);
+            folded.contains(&text)
         };
 
         node.as_ref().is_none_or(|node| row.nodes().any(|on| on == node))
@@ -135,6 +137,18 @@ async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usi
         before: Some(before),
         total: Some(total),
     })
+}
+
+/// Replaces `folded` by a form of `text` that is the same for all its cases.
+fn fold_case(text: &str, folded: &mut String) {
+    folded.clear();
+    if text.is_ascii() {
+        folded.push_str(text);
+        folded.make_ascii_lowercase();
+    } else {
+        // The way through uppercase also joins `ß` with `ss`, and `ς` with `σ`.
+        folded.extend(text.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase));
+    }
 }
 
 fn copies(child: &ChildLookup) -> Vec<BriefCopy> {

@@ -21,9 +21,11 @@ use crate::http::error::ApiError;
 use crate::http::params::{HubPath, WaitParams, child_id, hub, node_id, wait_of};
 use crate::http::refusals::closed;
 use crate::reports::explain::explain_child;
+use crate::reports::remaining;
 use crate::reports::rows::{settings_row, steering_row};
 use crate::routes::children::wait_until_registered;
 use crate::shared::api::quorum::PlanRow;
+use crate::shared::api::remaining::HubRemainingRow;
 use crate::shared::api::steering::{
     Done, DrainedRow, DropStatesBody, DroppedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow,
     PlanBody, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
@@ -171,7 +173,16 @@ pub(crate) async fn drain(
     let Query(wait) = wait?;
     let hub = hub(&node, &name)?;
     let left = hub.operator().drain(wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT)).await?;
-    Ok(drained(&hub, left))
+
+    let remaining = remaining::on_node(&node).await?.map(|row| row.reasons()).unwrap_or_default();
+    Ok(Json(DrainedRow { remaining, ..drained(&hub, left) }))
+}
+
+pub(crate) async fn drain_forecast(
+    State(node): State<NodeHandle>,
+    path: HubPath,
+) -> Result<Json<HubRemainingRow>, ApiError> {
+    remaining::forecast(&hub(&node, &path?.0)?).await.map(Json)
 }
 
 pub(crate) async fn leave(
@@ -192,12 +203,12 @@ pub(crate) async fn leave(
             .map_err(|_| closed())??
     };
 
-    Ok(drained(&hub, left))
+    Ok(Json(drained(&hub, left)))
 }
 
-fn drained(hub: &Hub, left: u64) -> Json<DrainedRow> {
+fn drained(hub: &Hub, left: u64) -> DrainedRow {
     let status = if left == 0 { Status::Ok } else { Status::Error };
-    Json(DrainedRow { status, node: hub.member().node.to_string(), left })
+    DrainedRow { status, node: hub.member().node.to_string(), left, remaining: Vec::new() }
 }
 
 pub(crate) async fn migrate(

@@ -70,6 +70,12 @@ impl Durables {
     }
 }
 
+/// How many attempts of activities run on this node, or have results that are not stored yet.
+#[must_use]
+pub fn running_attempts(durables: &Durables) -> usize {
+    durables.node().map_or(0, |node| node.state.host.running_attempts())
+}
+
 /// The work that this node has done lately, or that waits here.
 #[must_use]
 pub fn workloads(durables: &Durables) -> Vec<Workload> {

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use process_hub_typed::__private::layer::Symptom;
 use serde::{Deserialize, Serialize};
 
+use super::remaining::RemainingRow;
 use super::steering::{SettingsRow, SteeringRow};
 use super::{Health, HubRow, MemberRow};
 
@@ -67,6 +68,9 @@ pub struct CheckupRow {
     pub timeout_factor: u64,
     pub blocked_children: u64,
     pub hubs: BTreeMap<String, HubCheckupRow>,
+    /// Present while the node drains in some hub.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub remaining: Option<RemainingRow>,
 }
 
 impl CheckupRow {

@@ -10,6 +10,7 @@ pub mod durable;
 #[cfg(feature = "durable")]
 pub mod inbox;
 pub mod quorum;
+pub mod remaining;
 pub mod steering;
 pub mod traffic;
 

@@ -110,6 +110,9 @@ pub struct DrainedRow {
     /// After a drain, the number of children still on the node. After a leave, the number that were stopped because
     /// they did not migrate in time.
     pub left: u64,
+    /// After a drain, the reasons why the node cannot be switched off yet. They cover all its hubs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remaining: Vec<String>,
 }
 
 /// The request body of `POST /v1/hubs/{hub}/weight`.
