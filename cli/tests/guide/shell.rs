@@ -21,7 +21,7 @@ pub(crate) fn pages() -> Vec<PathBuf> {
     let folders = list(&root.join("docs"))
         .into_iter()
         .filter(|path| path.is_dir() && !path.ends_with("book"));
-    let nested = ["crates", "hub/tests"].map(|folder| root.join(folder));
+    let nested = ["crates", "hub/benches", "hub/tests"].map(|folder| root.join(folder));
     let packages = nested.iter().filter(|folder| folder.is_dir()).flat_map(|folder| list(folder));
     let top = [list(&root), packages.collect(), folders.collect()].concat();
     let files = top
