@@ -29,6 +29,8 @@ use crate::child::{Child, has_handover};
 /// both sorts.
 ///
 /// A *place* names a type or a part of one, such as `game/message::add.points`. Each problem begins with its place.
+///
+#[doc = include_str!("limits.md")]
 #[derive(Default)]
 #[must_use]
 pub struct Release {
