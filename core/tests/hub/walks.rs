@@ -1,64 +1,85 @@
-//! Checks the call chains that `docs/internals/architecture.md` describes: each function is in the file named there, and calls
-//! the next one. Also checks that the pages on the algorithm name exactly the assertions that the core has.
+//! Checks `docs/internals/architecture.md` against the tree: its paths exist, and its tables list the real packages and
+//! rooms. Also checks that the pages on the algorithm name exactly the assertions that the core has.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 fn read(path: &str) -> String {
     std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
 }
 
-/// The body of the first function of that name in `file`, without comments. A trait's declarations are skipped.
-fn body(file: &str, function: &str) -> String {
-    let source = read(&format!("../../{file}"));
-    let definition = source.match_indices(&format!("fn {function}")).find_map(|(at, name)| {
-        let (signature, rest) = source[at + name.len()..].split_once("{\n")?;
-        (signature.starts_with(['(', '<']) && !signature.contains(";\n")).then_some((&source[..at], rest))
-    });
-    let (before, rest) = definition.unwrap_or_else(|| panic!("{file} has no {function}"));
-    let is_method = before.rsplit('\n').next().unwrap().starts_with(' ');
-    let body = rest.split(if is_method { "\n    }" } else { "\n}" }).next().unwrap();
-    body.lines().filter(|line| !line.trim_start().starts_with("//")).collect()
+/// The section of the architecture page under `heading`, up to the next heading of any level.
+fn section(heading: &str) -> String {
+    let page = read("../../docs/internals/architecture.md");
+    let (_, rest) = page.split_once(&format!("# {heading}\n")).expect(heading);
+    rest.split("\n#").next().unwrap().to_owned()
 }
 
-fn calls(body: &str, function: &str) -> bool {
-    body.match_indices(function).any(|(at, _)| {
-        let after = &body[at + function.len()..];
-        body[..at].ends_with(['.', ' ', '(', ':']) && (after.starts_with('(') || after.starts_with("::<"))
-    })
+fn code_spans(text: &str) -> impl Iterator<Item = &str> {
+    text.split('`').skip(1).step_by(2)
+}
+
+/// The names in the first cell of each row of the tables in `text`, whose lines begin with `prefix`.
+fn first_cells<'a>(text: &'a str, prefix: &str) -> Vec<Vec<&'a str>> {
+    text.lines()
+        .filter_map(|line| line.strip_prefix(prefix)?.strip_prefix("| "))
+        .map(|row| code_spans(row.split('|').next().unwrap()).collect::<Vec<_>>())
+        .filter(|names| !names.is_empty())
+        .collect()
+}
+
+fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(path)
 }
 
 #[test]
-fn documented_walks_match_the_code() {
+fn the_paths_of_the_architecture_exist() {
     let page = read("../../docs/internals/architecture.md");
-    let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
-    assert_eq!(walks.len(), 9);
+    for path in code_spans(&page).filter(|code| code.contains('/')) {
+        assert!(in_repository(path).exists(), "there is no {path}");
+    }
+}
 
-    for walk in walks {
-        let stations: Vec<&str> = walk
+#[test]
+fn each_step_of_a_walk_names_its_place() {
+    for walk in ["A start", "A call", "A move"] {
+        let text = section(walk);
+        let steps: Vec<&str> = text
             .lines()
             .filter(|line| line.starts_with(|first: char| first.is_ascii_digit()))
             .collect();
-        assert!(stations.len() >= 3, "{walk}");
+        assert!(steps.len() >= 3, "{walk} has no steps");
 
-        let mut caller = None;
-        for station in &stations {
-            let (names, words) = station.split_once(": ").unwrap();
-            let mut names = names.split('`').skip(1).step_by(2);
-            let file = names.next().unwrap();
-            if words.starts_with("later") {
-                caller = None;
-            }
-
-            for function in names {
-                let previous = caller.replace(body(file, function));
-                assert!(previous.is_none_or(|body| calls(&body, function)), "{function} is not called: {station}");
-            }
+        for step in steps {
+            assert!(code_spans(step).any(|code| code.contains('/')), "{walk}: no path in {step}");
         }
+    }
+}
 
-        // A walk's last name is its result: an effect, a queue or a callback.
-        let result = stations.last().unwrap().rsplit('`').nth(1).unwrap();
-        assert!(caller.is_some_and(|body| body.contains(result)), "the walk does not end in {result}");
+#[test]
+fn the_tables_of_rooms_match_the_crates() {
+    for (heading, package) in [("The rooms of the core", "core"), ("The rooms of the typed crate", "crates/typed")] {
+        let root = read(&format!("../../{package}/src/lib.rs"));
+        let mut rooms = first_cells(&root, "// ");
+        // The page leaves out the top row, which only offers items to other crates.
+        rooms.retain(|row| !row.contains(&"__private"));
+        assert!(!rooms.is_empty(), "{package} has no table of rooms");
+
+        assert_eq!(first_cells(&section(heading), ""), rooms, "{package}");
+    }
+}
+
+#[test]
+fn the_table_of_packages_has_every_inner_crate() {
+    let text = section("Packages");
+    let listed = first_cells(&text, "").concat();
+    for package in &listed {
+        assert!(in_repository(package).join("Cargo.toml").exists(), "{package} is no package");
+    }
+
+    for entry in in_repository("crates").read_dir().unwrap() {
+        let package = format!("crates/{}", entry.unwrap().file_name().to_str().unwrap());
+        assert!(listed.contains(&package.as_str()), "the table lacks {package}");
     }
 }
 

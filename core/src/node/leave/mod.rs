@@ -1,5 +1,5 @@
 //! The decisions of a leave, from the request to the account. Every entry uses them: the handles, the signal handler,
-//! the admin API, the simulations and embedded nodes. `docs/internals/architecture.md` has the walk of a leave.
+//! the admin API, the simulations and embedded nodes.
 //!
 //! | stage | where | decides |
 //! |---|---|---|
