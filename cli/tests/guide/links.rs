@@ -5,11 +5,21 @@ use std::path::Path;
 
 use crate::{manual, read, repository, shell, sources};
 
+/// The book is for users. The internals stay out of it, and have a list of their own.
 #[test]
 fn the_contents_list_every_page() {
-    let summary = read("docs/SUMMARY.md");
+    let book = read("docs/SUMMARY.md");
+    assert!(!book.contains("(internals/"), "docs/SUMMARY.md lists a page of the internals");
+
+    let internals = read("docs/internals/README.md");
     for name in manual() {
-        assert!(name == "SUMMARY.md" || summary.contains(&format!("({name})")), "docs/SUMMARY.md lacks {name}");
+        match name.strip_prefix("internals/") {
+            Some("README.md") => {}
+            Some(name) => assert!(internals.contains(&format!("({name})")), "docs/internals/README.md lacks {name}"),
+            None => {
+                assert!(name == "SUMMARY.md" || book.contains(&format!("({name})")), "docs/SUMMARY.md lacks {name}")
+            }
+        }
     }
 }
 
