@@ -1,4 +1,4 @@
-//! A node that returns with a clock that was set back (the condition of guarantee 8 in `docs/reference/guarantees.md`).
+//! A node that returns with a clock that was set back (the condition of guarantee 8 in `docs/internals/guarantees.md`).
 
 use process_hub_core::steering::Steer;
 

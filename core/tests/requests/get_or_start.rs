@@ -1,4 +1,4 @@
-//! Get-or-start (guarantee 23 in `docs/reference/guarantees.md`).
+//! Get-or-start (guarantee 23 in `docs/internals/guarantees.md`).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A node that may have missed a stop or a pin decides nothing for that child (guarantee 3 in `docs/reference/guarantees.md`).
+//! A node that may have missed a stop or a pin decides nothing for that child (guarantee 3 in `docs/internals/guarantees.md`).
 
 use std::time::Duration;
 

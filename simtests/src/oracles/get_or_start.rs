@@ -1,4 +1,4 @@
-//! Get-or-start (guarantee 23 in `docs/reference/guarantees.md`): invariants ONCE and GOT of `simtests/README.md`.
+//! Get-or-start (guarantee 23 in `docs/internals/guarantees.md`): invariants ONCE and GOT of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
