@@ -4,7 +4,7 @@ name: Book
 on:
   push:
     branches: [main]
-    paths: [docs/**, .ci/book-links, .github/workflows/book.yml]
+    paths: [docs/**, .ci/book_links.py, .github/workflows/book.yml]
   workflow_dispatch:
 
 permissions:

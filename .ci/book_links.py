@@ -6,12 +6,13 @@ import json
 import posixpath
 import re
 import sys
+from typing import Any
 
 LINK = re.compile(r"\[([^\[\]]+)\]\(([^():#\s]+\.md)(?:#[^()\s]*)?\)")
 
 
-def replace_links(page, content):
-    def replace(link):
+def replace_links(page: str, content: str) -> str:
+    def replace(link: re.Match[str]) -> str:
         text, target = link.groups()
         path = posixpath.normpath(posixpath.join("docs", posixpath.dirname(page), target))
         is_in_book = path.startswith("docs/") and not path.startswith("docs/internals/")
@@ -20,7 +21,7 @@ def replace_links(page, content):
     return LINK.sub(replace, content)
 
 
-def visit(items):
+def visit(items: list[Any]) -> None:
     for item in items:
         # The other items are separators and the titles of parts.
         if isinstance(item, dict) and "Chapter" in item:
