@@ -181,7 +181,7 @@ fn signal_after_the_leave(program: Program) {
     let mut scene = Scene::serving(program, Log::Kept);
     scene.post("/block");
     scene.leaver.signal(Signal::TERM);
-    scene.leaver.await_log("procedure: left");
+    scene.leaver.await_log("exit: left");
 
     thread::sleep(SAME_STOP);
     assert!(scene.leaver.runs());
