@@ -302,7 +302,7 @@ fn bugs_in_a_loop_are_named() {
         (Variant::ForgetsRefusedLeave, Rule::Stuck, "does not exit"),
         (Variant::RepeatsEachCall, Rule::Scenario, "counted"),
         (Variant::SavesNothing, Rule::Scenario, "counted"),
-        (Variant::LeavesInHaste, Rule::Check(Check::Moved), "still runs at the deadline"),
+        (Variant::LeavesInHaste, Rule::Check(Check::Moved), "serves without the operations"),
         (Variant::LoadsNothing, Rule::Child, "fails in `load`: an unknown format"),
     ];
     for (bug, rule, words) in bugs {
