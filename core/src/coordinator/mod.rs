@@ -258,16 +258,18 @@ impl Hub {
         self.site.view.is_complete()
             && self.work.is_done()
             && !waits
-            && self.migrations.is_empty()
+            && self.migrations() == 0
             && !self.migrations.delays_starts()
             && self.placement.grants().is_empty()
     }
 
     /// The number of moves in progress or queued on this node. It counts standby instances that wait for a state,
-    /// copies that are migrating away, and states kept from copies that have ended.
+    /// copies that are migrating away, and states kept from copies that have ended. A deposit that no member may run is
+    /// not moving, and does not count.
     #[must_use]
     pub fn migrations(&self) -> usize {
-        self.migrations.len()
+        let has_no_target = |key: &&Key| self.placement.decision(&self.site, key).is_at_rest();
+        self.migrations.len() - self.migrations.idle_deposits().filter(has_no_target).count()
     }
 
     /// The cluster size on which a quorum is based: the largest that this node knows of, unless an operator has reset

@@ -7,7 +7,8 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use crate::config::HubConfig;
 use crate::migration::{
-    Beginning, HandoverAction, Header, MAX_KEPT_BYTES, MAX_TOTAL_STATE_BYTES, Migrations, Offer, Taker, TransferStage,
+    Beginning, HandoverAction, Header, MAX_KEPT_BYTES, MAX_TOTAL_STATE_BYTES, Migrations, Offer, Source, Stage, Taker,
+    TransferStage,
 };
 use crate::registry::Key;
 use crate::site::Site;
@@ -47,6 +48,13 @@ impl Holders {
 impl Migrations {
     pub(crate) fn is_holder(&self, sequence: u64) -> bool {
         self.holders.all.contains(&sequence)
+    }
+
+    /// The children whose deposits this node keeps, and is not sending.
+    pub(crate) fn idle_deposits(&self) -> impl Iterator<Item = &Key> {
+        let sources = self.sources.sequences().filter_map(|sequence| self.source(sequence));
+        let is_idle = |source: &&Source| source.is_deposit && source.stage == Stage::Kept && source.sending.is_none();
+        sources.filter(is_idle).map(|source| &source.key)
     }
 
     /// Adds a holder for which the driver runs nothing.

@@ -29,7 +29,7 @@ pub(crate) struct Decision {
 }
 
 impl Decision {
-    pub(super) fn is_at_rest(&self) -> bool {
+    pub(crate) fn is_at_rest(&self) -> bool {
         self.grants.is_empty()
     }
 
