@@ -23,7 +23,7 @@ macro_rules! variants {
 // leads to that variant.
 variants! {
     input_name(Input): Tick Message Frame Link Request Child Altering Load Unreadable DeferMove Cancel Disk Persisted
-        Search Datagram HandlerLimits CannotRun Dropped CutOff Abandoned Account;
+        Search Datagram HandlerLimits CannotRun Dropped CutOff Abandoned Account ServiceOpen ServiceEnded;
     request_name(Request): OpenHub Start Stop Call Cast ResetClusterSize Restore Steer Explain Plan LeaveHub Leave
         GetOrStart TryLeave ChangeMetadata Monitor Send Watch;
     event_name(ChildEvent): Started StartFailed Exited Replied Altered State StateTaken Refused Unhandled Ending

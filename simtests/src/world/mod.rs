@@ -353,6 +353,16 @@ impl World {
         id
     }
 
+    /// Reports that the host's process stops, while its service still uses the node.
+    pub(crate) fn open_service(&mut self, host: HostId) {
+        self.arrive(host, Arrival::Input(Input::ServiceOpen));
+    }
+
+    /// Reports the end of that service.
+    pub(crate) fn end_service(&mut self, host: HostId, time_left: std::time::Duration) {
+        self.arrive(host, Arrival::Input(Input::ServiceEnded { time_left }));
+    }
+
     /// The time of the next event.
     pub(crate) fn next_time(&self) -> Option<u64> {
         self.queue.next_time()

@@ -317,7 +317,7 @@ enums! {
     ResetError { 0 UnknownHub(hub), 1 NoQuorum(hub), 2 OutOfRange(size), }
     LeaveHubError { 0 UnknownHub(hub), }
     RestoreError { 0 UnknownHub(hub), 1 OtherHub { hub, of }, 2 OutOfOrder { begins, expected }, }
-    Steered { 0 Done, 1 Migrated(pid), 2 Drained(count), }
+    Steered { 0 Done, 1 Migrated(pid), 2 Drained(count), 3 Dropped(count), }
     SteerError {
         0 UnknownHub(hub), 1 NotFound(id), 2 NotAMember(node), 3 SameNode { id, node }, 4 Draining, 5 Joining(hub), 6 Leaving,
         7 NoTargetNodes, 8 Locked(hub), 9 Timeout(id), 10 Unanswered(id), 11 TooHeavy(weight), 12 BadLabels,

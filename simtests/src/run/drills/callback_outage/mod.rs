@@ -341,7 +341,18 @@ impl Run {
 
         let since = self.world.now;
         let mut stranded = self.children_without_taker(promises, host, since, micros(deadline));
+        let has_service = is_guarded && deadline.as_millis().is_multiple_of(2);
+        if has_service {
+            self.world.open_service(host);
+        }
+
         let leave = (host, self.world.request(host, request));
+        if has_service {
+            self.watch_until(promises, micros(deadline) / 4, |run| run.world.replies.contains_key(&leave))?;
+            let spent = Duration::from_micros(self.world.now - since);
+            self.world.end_service(host, deadline.saturating_sub(spent));
+        }
+
         let within = micros(deadline) + self.bounds().stop + self.bounds().slack;
         self.watch_until(promises, within, |run| run.world.replies.contains_key(&leave))?;
         if let Some(Reply::Stayed(_)) = self.world.replies.remove(&leave) {
