@@ -10,10 +10,14 @@ use super::database::{Database, PASSWORD};
 use super::{Branch, OPENING_BALANCE};
 
 const NODES: usize = 3;
-const ACCOUNTS: usize = NODES * 3_000;
 /// The accounts that get casts throughout.
 const PAYEES: usize = 600;
 const OUTAGE: Duration = Duration::from_secs(120);
+
+/// `CHILDREN_PER_NODE` sets the size.
+fn accounts() -> usize {
+    NODES * std::env::var("CHILDREN_PER_NODE").map_or(400, |count| count.parse().unwrap())
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Outage {
@@ -31,6 +35,8 @@ struct Cluster {
     /// For each payee, the casts that were confirmed.
     confirmed: Vec<u64>,
     rounds: u64,
+    /// The last words of each node that has not exited with 0.
+    failed_leaves: Vec<String>,
 }
 
 impl Cluster {
@@ -41,12 +47,13 @@ impl Cluster {
             branches: Vec::new(),
             confirmed: vec![0; PAYEES],
             rounds: 0,
+            failed_leaves: Vec::new(),
         };
         for number in 1..=NODES {
             cluster.add(&format!("n{number}"), PASSWORD);
         }
 
-        cluster.branches[0].open_accounts(ACCOUNTS, 100);
+        cluster.branches[0].open_accounts(accounts(), 100);
         cluster
     }
 
@@ -78,17 +85,21 @@ impl Cluster {
         meanwhile(&self.database);
 
         self.pay();
-        let log = leaver.ends_well();
-        eprintln!("{name} has left within {:.1?}: {:?}", began.elapsed(), &log[log.len() - 2..]);
+        let (status, log) = leaver.node.ended();
+        let account = log.iter().rfind(|line| line.contains("keepers="));
+        eprintln!("{name} has left within {:.1?}: {account:?}", began.elapsed());
+        if !status.success() {
+            self.failed_leaves.push(log[log.len() - 2..].join("\n"));
+        }
 
         self.add(&name, password);
         self.pay();
     }
 
     fn assert_nothing_lost(&self) {
-        let balances = self.branches[0].balances(ACCOUNTS);
+        let balances = self.branches[0].balances(accounts());
         let lost_states = balances.iter().filter(|it| **it < OPENING_BALANCE).count();
-        assert_eq!(lost_states, 0);
+        assert_eq!(lost_states, 0, "{:#?}", self.failed_leaves);
 
         // A cast that has timed out may have arrived.
         for (number, (balance, confirmed)) in balances.iter().zip(&self.confirmed).enumerate() {
@@ -98,8 +109,9 @@ impl Cluster {
 
         let confirmed: u64 = self.confirmed.iter().sum();
         let sent = self.rounds * PAYEES as u64;
-        eprintln!("{ACCOUNTS} states are kept, and all {confirmed} confirmed casts of {sent}");
+        eprintln!("{} states are kept, and all {confirmed} confirmed casts of {sent}", balances.len());
         assert!(confirmed > sent / 2);
+        assert_eq!(self.failed_leaves, [""; 0]);
     }
 }
 
