@@ -132,6 +132,11 @@ impl<C: Child> Group<C> {
                     | NotReady::CannotServe
                     | NotReady::CannotStart)
         );
+        // A node stays a member, and so keeps up with the registry, while its service finishes its requests.
+        let is_stopping = crate::NodeHandle::from_shared(self.hub.shared().node.clone()).is_stopping();
+        let is_current =
+            is_current || is_stopping && self.hub.is_alive() && self.hub.readiness() == Err(NotReady::Leaving);
+
         let metadata = self.metadata.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();
         let query = ChildQuery { hub: &self.hub, local: self.local, metadata };
         let only = self.local.then(|| self.hub.member());
