@@ -130,7 +130,7 @@ impl Hub {
         self.send_to_peers(step, inputs);
 
         // After all changes to handovers, because `next_timeout` reads the index.
-        self.migrations.reindex_sources();
+        self.migrations.reindex();
         invariant!(!step.has_dirty() && step.starting.is_empty(), "a phase queues a child too late for this step");
     }
 

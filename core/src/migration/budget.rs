@@ -103,9 +103,7 @@ impl Migrations {
     pub(crate) fn expire_slots(&mut self, now: Time) {
         self.leave_slots.retain(|_, until| *until > now);
         self.start_slots.retain(|_, until| *until > now);
-        for taker in self.takers.values_mut() {
-            taker.holds_slot_until = taker.holds_slot_until.filter(|until| *until > now);
-        }
+        self.takers.expire_slots(now);
     }
 
     /// Updates the usual snapshot size with a new sample.
@@ -116,13 +114,12 @@ impl Migrations {
     /// Whether the budget allows one more standby. Standbys that take over the kept state of an ended copy (`inherits`)
     /// have a separate budget, since moves of serving copies may be waiting for them.
     pub(super) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
-        let alike = |taker: &&Taker| taker.inherits_kept_state == inherits && taker.holds_slot();
-        self.takers.values().filter(alike).count() < most
+        self.takers.slots(inherits) < most
     }
 
     /// Whether there is room to receive a state of this size.
     pub(super) fn may_receive(&self, config: &HubConfig, len: usize) -> bool {
-        let coming: usize = self.takers.values().map(Taker::incoming_bytes).sum();
+        let coming = self.takers.incoming_bytes();
         coming == 0 || coming.saturating_add(len) <= config.scaled_limit(MAX_TOTAL_STATE_BYTES)
     }
 

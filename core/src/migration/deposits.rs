@@ -52,7 +52,7 @@ impl Migrations {
 
     /// The children whose deposits this node keeps, and is not sending.
     pub(crate) fn idle_deposits(&self) -> impl Iterator<Item = &Key> {
-        let sources = self.sources.sequences().filter_map(|sequence| self.source(sequence));
+        let sources = self.sources.iter().map(|(_, source)| source);
         let is_idle = |source: &&Source| source.is_deposit && source.stage == Stage::Kept && source.sending.is_none();
         sources.filter(is_idle).map(|source| &source.key)
     }

@@ -36,7 +36,7 @@ impl Migrations {
         }
 
         let inheriting = self.takers.iter().filter(|(_, taker)| taker.inherited_state.is_some());
-        let states: Vec<u64> = self.sources.sequences().chain(inheriting.map(|(at, _)| *at)).collect();
+        let states: Vec<u64> = self.sources.sequences().chain(inheriting.map(|(at, _)| at)).collect();
         for sequence in states {
             self.proof.add_unproven(sequence, None);
         }

@@ -6,6 +6,7 @@ mod deposits;
 mod freshness;
 mod history;
 mod incoming;
+mod indexed;
 mod kept;
 mod leaving;
 mod locked;
@@ -17,6 +18,7 @@ mod source;
 mod sources;
 mod stage;
 mod taker;
+mod takers;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trials;
@@ -49,6 +51,7 @@ pub(crate) use source::{Sending, Source};
 use sources::Sources;
 pub(crate) use stage::Stage;
 pub(crate) use taker::{Beginning, Offer, Taker, Transfer, TransferStage};
+use takers::Takers;
 use wait_queue::WaitQueue;
 pub use waiting::WaitingState;
 
@@ -196,7 +199,7 @@ pub(crate) enum HandoverAction {
 pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
-    takers: BTreeMap<u64, Taker>,
+    takers: Takers,
     /// The takers that try a waiting state again.
     retrying: BTreeSet<u64>,
     /// The children whose moves wait for room in a budget, with one queue for each `MoveBudget`.
@@ -238,7 +241,7 @@ impl Migrations {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.sources.len() == 0 && self.takers.is_empty() && self.waiting_len() == 0
+        self.sources.is_empty() && self.takers.is_empty() && self.waiting_len() == 0
     }
 
     /// Whether the starts of any children are delayed until members return from an outage.
@@ -251,7 +254,7 @@ impl Migrations {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        let mut next = self.takers.values().map(Taker::deadline).fold(self.sources.deadline(), earlier);
+        let mut next = earlier(self.sources.deadline(), self.takers.deadline());
         next = earlier(next, earlier(self.proof.deadline(), self.outage.deadline()));
         next = earlier(next, self.leave.as_ref().and_then(Leave::deadline));
 
@@ -261,7 +264,7 @@ impl Migrations {
         }
 
         if self.has_waiting_for(MoveBudget::StandBy) || self.has_waiting_for(MoveBudget::Inherit) {
-            next = self.takers.values().map(|taker| taker.holds_slot_until).fold(next, earlier);
+            next = earlier(next, self.takers.next_slot_end());
         }
         if self.has_waiting_for(MoveBudget::Start) {
             next = earlier(next, self.start_slots.values().copied().min());
@@ -273,11 +276,7 @@ impl Migrations {
     /// Returns the sequence numbers of the senders (at most `most`) and of the receivers of states whose deadlines have
     /// passed.
     pub(crate) fn due(&mut self, now: Time, most: usize) -> (Vec<u64>, Vec<u64>) {
-        let takers = self
-            .takers
-            .iter()
-            .filter(|(_, taker)| taker.deadline().is_some_and(|at| at <= now));
-        (self.sources.due(now, most), takers.map(|(sequence, _)| *sequence).collect())
+        (self.sources.due(now, most), self.takers.due(now))
     }
 
     /// The retransmission interval. It grows with the number of states that this node is handing over, so that
@@ -307,9 +306,11 @@ impl Migrations {
         sources.filter(|source| source.is_committed() && !source.is_delivered()).count()
     }
 
-    /// Called at the end of a step: updates the totals and the deadline index for the source that was changed last.
-    pub(crate) fn reindex_sources(&mut self) {
+    /// Called at the end of a step: updates the totals and the deadlines for the source and the taker that were
+    /// changed last.
+    pub(crate) fn reindex(&mut self) {
         self.sources.reindex();
+        self.takers.reindex();
     }
 
     pub(crate) fn source(&self, sequence: u64) -> Option<&Source> {
@@ -329,15 +330,11 @@ impl Migrations {
     }
 
     pub(crate) fn taker(&self, sequence: u64) -> Option<&Taker> {
-        if self.takers.is_empty() { None } else { self.takers.get(&sequence) }
+        self.takers.get(sequence)
     }
 
     fn taker_mut(&mut self, sequence: u64) -> Option<&mut Taker> {
-        if self.takers.is_empty() {
-            None
-        } else {
-            self.takers.get_mut(&sequence)
-        }
+        self.takers.get_mut(sequence)
     }
 
     fn add_taker(&mut self, sequence: u64, taker: Taker) {
@@ -350,7 +347,7 @@ impl Migrations {
         } else {
             self.retrying.remove(&sequence);
             self.holders.remove(sequence);
-            self.takers.remove(&sequence)
+            self.takers.remove(sequence)
         }
     }
 

@@ -49,7 +49,7 @@ impl Migrations {
             sender.is_some_and(|sender| !was_member(&sender.node)) && self.is_beginning(*sequence)
         };
 
-        let orphans: Vec<u64> = self.takers.keys().copied().filter(is_orphan).collect();
+        let orphans: Vec<u64> = self.takers.sequences().filter(is_orphan).collect();
         for sequence in orphans.into_iter().filter(|sequence| !site.is_ending(*sequence)) {
             self.adopt_snapshot(now, sequence);
         }

@@ -1,23 +1,22 @@
 //! The collection of sources (copies and kept states that this node is handing over), with an index by deadline and
-//! running totals. A partition can leave thousands of sources, so no step may scan them all.
+//! running totals.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+use super::indexed::{Index, Indexed};
 use super::{Source, Stage};
 use crate::id::Member;
-use crate::time::Time;
+use crate::time::{Time, earlier};
+
+pub(super) type Sources = Indexed<Source, SourceIndex>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Sources {
-    all: BTreeMap<u64, Source>,
+pub(super) struct SourceIndex {
     due: BTreeSet<(Time, u64)>,
     tallies: Tallies,
     /// The sources whose states wait.
     waiting: BTreeSet<u64>,
-    /// The source that was last borrowed mutably. The borrower may change it, so it is left out of the tallies and of
-    /// `due` until `reindex` puts it back.
-    unindexed: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -58,41 +57,8 @@ fn is_ending(source: &Source) -> bool {
     matches!(source.stage, Stage::Freezing | Stage::Saving | Stage::Ending)
 }
 
-impl Sources {
-    pub(super) fn len(&self) -> usize {
-        self.all.len()
-    }
-
-    pub(super) fn get(&self, sequence: u64) -> Option<&Source> {
-        if self.all.is_empty() { None } else { self.all.get(&sequence) }
-    }
-
-    pub(super) fn get_mut(&mut self, sequence: u64) -> Option<&mut Source> {
-        self.get(sequence)?;
-        self.reindex();
-        self.unindex(sequence);
-        self.unindexed = Some(sequence);
-        self.all.get_mut(&sequence)
-    }
-
-    pub(super) fn insert(&mut self, sequence: u64, source: Source) {
-        self.remove(sequence);
-        self.reindex();
-        self.all.insert(sequence, source);
-        self.unindexed = Some(sequence);
-    }
-
-    pub(super) fn remove(&mut self, sequence: u64) -> Option<Source> {
-        self.get(sequence)?;
-        self.reindex();
-        self.unindex(sequence);
-        self.all.remove(&sequence)
-    }
-
-    /// Puts the source that was changed last back into its tally and the index of deadlines.
-    pub(super) fn reindex(&mut self) {
-        let Some(sequence) = self.unindexed.take() else { return };
-        let Some(source) = self.all.get(&sequence) else { return };
+impl Index<Source> for SourceIndex {
+    fn add(&mut self, sequence: u64, source: &Source) {
         self.due.extend(source.deadline().map(|at| (at, sequence)));
         if source.wait.is_some() {
             self.waiting.insert(sequence);
@@ -102,8 +68,7 @@ impl Sources {
         }
     }
 
-    fn unindex(&mut self, sequence: u64) {
-        let Some(source) = self.all.get(&sequence) else { return };
+    fn subtract(&mut self, sequence: u64, source: &Source) {
         if let Some(at) = source.deadline() {
             self.due.remove(&(at, sequence));
         }
@@ -114,63 +79,52 @@ impl Sources {
             tally.subtract(source);
         }
     }
+}
 
-    pub(super) fn sequences(&self) -> impl Iterator<Item = u64> {
-        self.all.keys().copied()
-    }
-
+impl Sources {
     /// The sequence numbers of the sources that are currently sending their state.
     pub(super) fn sending(&self) -> Vec<u64> {
-        self.all
-            .iter()
-            .filter(|(_, source)| source.sending.is_some())
-            .map(|(sequence, _)| *sequence)
-            .collect()
+        let sending = self.iter().filter(|(_, source)| source.sending.is_some());
+        sending.map(|(sequence, _)| sequence).collect()
     }
 
     pub(super) fn sending_to(&self, member: &Member) -> Vec<u64> {
-        let to = |source: &Source| source.sending.as_ref().is_some_and(|sending| sending.to.0 == *member);
-        self.all
-            .iter()
-            .filter(|(_, source)| to(source))
-            .map(|(sequence, _)| *sequence)
-            .collect()
+        let sending = self.iter().filter(|(_, source)| source.receiver() == Some(member));
+        sending.map(|(sequence, _)| sequence).collect()
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
-        let changing = self.unindexed.and_then(|sequence| self.get(sequence)?.deadline());
-        self.due.first().map(|(at, _)| *at).into_iter().chain(changing).min()
+        let (index, changing) = self.index();
+        earlier(index.due.first().map(|(at, _)| *at), changing.and_then(Source::deadline))
     }
 
     /// Up to `most` sources whose deadlines have passed, the earliest first.
     pub(super) fn due(&mut self, now: Time, most: usize) -> Vec<u64> {
-        self.reindex();
-        self.due
-            .iter()
-            .take_while(|(at, _)| *at <= now)
-            .take(most)
-            .map(|(_, sequence)| *sequence)
-            .collect()
+        let due = self.reindex().due.iter().take_while(|(at, _)| *at <= now);
+        due.take(most).map(|(_, sequence)| *sequence).collect()
     }
 
     /// The oldest source whose state waits. Call this between steps.
     pub(super) fn first_waiting(&self) -> Option<&Source> {
-        self.all.get(self.waiting.first()?)
+        let (index, _) = self.index();
+        self.get(*index.waiting.first()?)
     }
 
     /// The sequence numbers of the sources whose states wait.
     pub(super) fn waiting(&mut self) -> Vec<u64> {
-        self.reindex();
-        self.waiting.iter().copied().collect()
+        self.reindex().waiting.iter().copied().collect()
     }
 
+    /// Call this between steps.
     pub(super) fn waiting_len(&self) -> usize {
-        self.waiting.len()
+        let (index, _) = self.index();
+        index.waiting.len()
     }
 
     fn current_tallies(&self) -> Tallies {
-        let mut tallies = self.tallies;
-        if let Some(source) = self.unindexed.and_then(|sequence| self.get(sequence))
+        let (index, changing) = self.index();
+        let mut tallies = index.tallies;
+        if let Some(source) = changing
             && let Some(tally) = tallies.of(source)
         {
             tally.add(source);
