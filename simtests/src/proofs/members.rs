@@ -36,11 +36,16 @@ impl Checks {
         let node = at.node;
         let now = at.truth.now;
         match event {
-            Event::Input(Input::Request {
-                request:
-                    Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. },
-                ..
-            }) => {
+            Event::Input(
+                Input::Request {
+                    request:
+                        Request::Leave { deadline }
+                        | Request::LeaveHub { deadline, .. }
+                        | Request::TryLeave { deadline, .. },
+                    ..
+                }
+                | Input::ServiceEnded { time_left: deadline },
+            ) => {
                 let ends = now + node.true_duration(micros(*deadline).min(86_400 * SECOND)).saturating_sub(3);
                 own.leave_deadline = Some(own.leave_deadline.map_or(ends, |earlier| earlier.min(ends)));
             }

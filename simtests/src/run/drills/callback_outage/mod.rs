@@ -349,7 +349,8 @@ impl Run {
         let leave = (host, self.world.request(host, request));
         if has_service {
             self.watch_until(promises, micros(deadline) / 4, |run| run.world.replies.contains_key(&leave))?;
-            let spent = Duration::from_micros(self.world.now - since);
+            // The node's clock may be slow, and the service's end must not shorten the leave.
+            let spent = Duration::from_micros((self.world.now - since) / 100 * 99);
             self.world.end_service(host, deadline.saturating_sub(spent));
         }
 
