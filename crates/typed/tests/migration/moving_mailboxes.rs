@@ -365,8 +365,8 @@ async fn senders_get_their_turns_and_send_each_message_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_casts_of_a_child_that_never_returns_are_dropped_and_reported() {
-    let cluster = Cluster::new(hot(), 1_024).await;
+async fn without_handover_the_casts_of_a_child_that_never_returns_are_dropped_and_reported() {
+    let cluster = Cluster::new(Migration::cold_swap().without_handover(), 1_024).await;
     fill(cluster.plain(0), Job::PauseAndPanic, 100, 0).await;
     cluster.office.lock().unwrap().start_time = 60 * MINUTE;
     sleep(4 * MINUTE).await;

@@ -37,6 +37,16 @@ enum Release {
     Failing(AtomicU32),
 }
 
+impl Release {
+    /// Why a new node with this bad release is not ready.
+    fn verdict(&self) -> &'static str {
+        match self {
+            Self::Panics(_) | Self::Failing(_) => "cannot_serve",
+            _ => "undecodable_states",
+        }
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct Lot {
     bids: Vec<u32>,
@@ -123,7 +133,11 @@ impl Child for Bell {
 }
 
 async fn open(network: &Network, name: &str, swap: &Migration, release: Release) -> (NodeHandle, Hub) {
-    let node = node(network, name, &["n1"]).await;
+    join(network, name, "n1", swap, release).await
+}
+
+async fn join(network: &Network, name: &str, seed: &str, swap: &Migration, release: Release) -> (NodeHandle, Hub) {
+    let node = node(network, name, &[seed]).await;
     let config = HubConfig { migration: swap.clone().with_handover(), ..config() };
     let hub = node
         .hub(config)
@@ -158,9 +172,22 @@ async fn rollout(network: &Network, swap: &Migration, release: Release) -> (Hub,
 }
 
 async fn halts(hub: &Hub, span: Duration) {
+    halts_for("undecodable_states", hub, span).await;
+}
+
+async fn halts_for(reason: &str, hub: &Hub, span: Duration) {
     assert!(timeout(span, hub.ready()).await.is_err(), "the rollout goes on");
-    assert_eq!(hub.readiness().map_err(NotReady::code), Err("undecodable_states"));
-    assert!(checks(hub).contains(&"undecodable_states".to_owned()));
+    assert_eq!(hub.readiness().map_err(NotReady::code), Err(reason));
+    assert!(checks(hub).contains(&reason.to_owned()));
+}
+
+/// Drops the lots' states that wait on these nodes, and returns their number.
+async fn drop_waiting_lots(hubs: &[&Hub]) -> usize {
+    let mut dropped = 0;
+    for hub in hubs {
+        dropped += hub.operator().drop_states(&Lot::KIND.parse().unwrap()).await.unwrap();
+    }
+    usize::try_from(dropped).unwrap()
 }
 
 fn swaps() -> [Migration; 2] {
@@ -242,6 +269,7 @@ async fn the_states_of_a_newer_node_make_no_old_node_unready() {
             sleep(Duration::from_secs(5)).await;
         };
         staying_ready([&first, &second], stop).await;
+        assert_eq!(drop_waiting_lots(&[&first, &second]).await, stranded, "{swap:?}");
         assert_eq!(lost_lots(&first, 0..40).await, stranded, "{swap:?}");
         let refuses = |hub: &Hub| checks(hub).iter().any(|check| check == "undecodable_states");
         until("the findings clear", || !refuses(&first) && !refuses(&second)).await;
@@ -254,14 +282,15 @@ async fn an_old_node_leaves_its_states_to_the_node_that_reads_them() {
         for release in [Release::OtherType, always_panics()] {
             let network = Network::default();
             let [(_n1, first), (n2, _)] = two_old_nodes(&network, &swap, 42).await;
+            let verdict = release.verdict();
             let (_n3, bad) = open(&network, "n3", &swap, release).await;
-            halts(&bad, Duration::from_secs(5)).await;
+            halts_for(verdict, &bad, Duration::from_secs(5)).await;
 
             let left = tokio::select! {
                 left = n2.leave(Duration::from_secs(15)) => left.unwrap(),
                 _ = bad.ready() => panic!("the rollout goes on"),
             };
-            halts(&bad, MINUTE).await;
+            halts_for(verdict, &bad, MINUTE).await;
             assert_eq!((left, lost_lots(&first, 0..42).await), (0, 0), "{swap:?}");
         }
     }
@@ -272,8 +301,8 @@ async fn a_begin_serving_that_always_panics_halts_the_rollout_and_loses_nothing(
     for swap in swaps() {
         let network = Network::default();
         let (old, n2, bad) = rollout(&network, &swap, always_panics()).await;
-        halts(&bad, Duration::from_secs(5)).await;
-        halts(&bad, 3 * MINUTE).await;
+        halts_for("cannot_serve", &bad, Duration::from_secs(5)).await;
+        halts_for("cannot_serve", &bad, 3 * MINUTE).await;
         assert_eq!(old.readiness(), Ok(()));
         assert_eq!(lost_lots(&old, 0..LOTS).await, 0, "{swap:?}");
         assert_eq!(n2.checkup().await.unwrap().hubs[0].lost_states, 0);
@@ -281,19 +310,24 @@ async fn a_begin_serving_that_always_panics_halts_the_rollout_and_loses_nothing(
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_last_node_that_can_take_a_kind_keeps_its_children_or_counts_them() {
+async fn the_last_node_that_can_take_a_kind_keeps_its_children_or_deposits_them() {
     for swap in swaps() {
         for release in [Release::OtherType, always_panics()] {
             let network = Network::default();
             let (n1, old) = open(&network, "n1", &swap, Release::Sound).await;
             start_lots(&old, 0..20).await;
+            let verdict = release.verdict();
             let (_n2, bad) = open(&network, "n2", &swap, release).await;
-            halts(&bad, Duration::from_secs(5)).await;
+            halts_for(verdict, &bad, Duration::from_secs(5)).await;
 
             until("no retry is under way", || running(&old) == 20).await;
             assert_eq!(old.operator().drain(Duration::from_secs(10)).await, Ok(20), "{swap:?}");
             assert_eq!(lost_lots(&old, 0..20).await, 0, "{swap:?}");
-            assert_eq!(n1.leave(Duration::from_secs(1)).await, Ok(20), "{swap:?}");
+            assert_eq!(n1.leave(Duration::from_secs(15)).await, Ok(0), "{swap:?}");
+
+            let (_n3, mended) = join(&network, "n3", "n2", &swap, Release::Sound).await;
+            until("the lots serve", || running(&mended) == 20).await;
+            assert_eq!(lost_lots(&mended, 0..20).await, 0, "{swap:?}");
         }
     }
 }
@@ -321,7 +355,9 @@ async fn two_corrupt_states_cost_a_leave_no_other_state() {
         }
         new.operator().uncordon().await.unwrap();
 
-        assert_eq!(n1.leave(Duration::from_secs(15)).await, Ok(2), "{swap:?}");
+        assert_eq!(n1.leave(Duration::from_secs(15)).await, Ok(0), "{swap:?}");
+        until("the sound lots serve", || running(&new) == 58).await;
+        assert_eq!(drop_waiting_lots(&[&new]).await, 2, "{swap:?}");
         assert_eq!(lost_lots(&new, 0..60).await, 2, "{swap:?}");
     }
 }
@@ -344,7 +380,7 @@ async fn two_corrupt_states_do_not_make_every_node_unready() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leave_keeps_its_states_through_retries_until_a_taker_joins() {
+async fn a_leavers_states_wait_until_a_taker_joins() {
     for swap in swaps() {
         let network = Network::default();
         let (n1, old) = open(&network, "n1", &swap, Release::Sound).await;
@@ -354,7 +390,7 @@ async fn a_leave_keeps_its_states_through_retries_until_a_taker_joins() {
 
         let joins_late = async {
             sleep(Duration::from_secs(25)).await;
-            open(&network, "n3", &swap, Release::Sound).await
+            join(&network, "n3", "n2", &swap, Release::Sound).await
         };
         let (left, (_n3, taker)) = tokio::join!(leave_without_signals(&n1, MINUTE), joins_late);
         assert_eq!((left, lost_lots(&taker, 0..20).await), (Ok(()), 0), "{swap:?}");
@@ -382,8 +418,10 @@ async fn a_refusal_ends_by_itself_with_its_cause() {
     for swap in swaps() {
         for release in [Release::Panics, Release::NewFieldWhile] {
             let is_broken = Arc::new(AtomicBool::new(true));
-            let (old, _n2, new) = rollout(&Network::default(), &swap, release(is_broken.clone())).await;
-            halts(&new, Duration::from_secs(20)).await;
+            let release = release(is_broken.clone());
+            let verdict = release.verdict();
+            let (old, _n2, new) = rollout(&Network::default(), &swap, release).await;
+            halts_for(verdict, &new, Duration::from_secs(20)).await;
 
             is_broken.store(false, Ordering::Relaxed);
             timeout(MINUTE, new.ready()).await.unwrap().unwrap();
@@ -400,11 +438,11 @@ async fn a_bad_release_that_restarts_halts_the_rollout_again() {
         for release in [|| Release::OtherType, always_panics] {
             let network = Network::default();
             let (old, n2, bad) = rollout(&network, &swap, release()).await;
-            halts(&bad, Duration::from_secs(5)).await;
+            halts_for(release().verdict(), &bad, Duration::from_secs(5)).await;
             n2.leave(MINUTE).await.unwrap();
 
             let (_n2, bad) = open(&network, "n2", &swap, release()).await;
-            halts(&bad, Duration::from_secs(5)).await;
+            halts_for(release().verdict(), &bad, Duration::from_secs(5)).await;
             assert_eq!(lost_lots(&old, 0..LOTS).await, 0, "{swap:?}");
         }
     }
@@ -435,8 +473,14 @@ async fn a_new_kind_starts_on_the_one_node_that_has_it() {
         assert_eq!(running(new), 12, "{swap:?}");
         assert!(hubs.iter().all(|(_, hub)| hub.readiness().is_ok()));
 
-        let stayed = n3.try_leave(Duration::from_secs(3)).await.unwrap_err().to_string();
-        assert!(stayed.contains("node `n1` does not know the kind `counter`"), "{stayed}");
+        let left = n3.try_leave(Duration::from_secs(3)).await;
+        if swap == Migration::hot_swap().with_handover() {
+            // The others keep the states, although they lack the kind.
+            assert_eq!(left.unwrap(), 0);
+        } else {
+            let stayed = left.unwrap_err().to_string();
+            assert!(stayed.contains("node `n1` does not know the kind `counter`"), "{stayed}");
+        }
     }
 }
 
