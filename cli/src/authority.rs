@@ -6,14 +6,13 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use process_hub_tcp::Identity;
-use process_hub_typed::__private::layer::{pem_certificates, pem_key};
+use process_hub_tls::pem;
 use rcgen::string::Ia5String;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, SanType,
 };
 use time::OffsetDateTime;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use yasna::models::ObjectIdentifier;
 
@@ -51,18 +50,16 @@ impl Authority {
             }
         }
 
-        let read = |file: &str, prepare: fn(&[u8]) -> Result<String, &'static str>| {
-            let path = dir.join(file);
-            input::read(&path)
-                .and_then(|text| prepare(text.as_bytes()).map_err(str::to_owned))
-                .map_err(|problem| {
-                    Failure::usage(format!("cannot read {}: {problem}", path.display()))
-                        .hint("an authority needs two files: its certificate and its signing key")
-                })
+        let unreadable = |file: &str, problem: &str| {
+            Failure::usage(format!("cannot read {}: {problem}", dir.join(file).display()))
+                .hint("an authority needs two files: its certificate and its signing key")
         };
+        let read = |file: &str| input::read(&dir.join(file)).map_err(|problem| unreadable(file, &problem));
 
-        let certificate = read(CERTIFICATE_FILE, pem_certificates)?;
-        let key = read(KEY_FILE, pem_key)?;
+        let certificate = pem::mended(read(CERTIFICATE_FILE)?.as_bytes());
+        pem::certificates(certificate.as_bytes()).map_err(|cause| unreadable(CERTIFICATE_FILE, cause))?;
+
+        let key = pem::private_key(read(KEY_FILE)?.as_bytes()).map_err(|cause| unreadable(KEY_FILE, cause))?;
         let key = key_pair(&key).ok_or_else(|| {
             let path = dir.join(KEY_FILE);
             let path = path.display();
@@ -150,15 +147,15 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     Ok(true)
 }
 
-/// Parses a PEM key in any format that common tools write: PKCS#8, PKCS#1 (cert-manager) or SEC 1 (`openssl ecparam`).
+/// Parses a key in any format that common tools write: PKCS#8, PKCS#1 (cert-manager) or SEC 1 (`openssl ecparam`).
 /// The last two are converted to PKCS#8 first.
-fn key_pair(pem: &str) -> Option<KeyPair> {
+fn key_pair(key: &PrivateKeyDer<'_>) -> Option<KeyPair> {
     const RSA: &[u64] = &[1, 2, 840, 113_549, 1, 1, 1];
     const EC: &[u64] = &[1, 2, 840, 10_045, 2, 1];
     const P256: &[u64] = &[1, 2, 840, 10_045, 3, 1, 7];
     const P384: &[u64] = &[1, 3, 132, 0, 34];
 
-    let forms = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
+    let forms = match key {
         PrivateKeyDer::Pkcs8(key) => vec![key.secret_pkcs8_der().to_vec()],
         PrivateKeyDer::Pkcs1(key) => vec![pkcs8(RSA, None, key.secret_pkcs1_der())],
         // The curve is encoded inside the key. Try both P-256 and P-384: the key parses only with the matching curve.

@@ -1,14 +1,12 @@
 //! `process-hub certificate`: creates the files that a node needs for TLS.
 
-use std::fs::{self, OpenOptions};
+use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use process_hub_core::id::NodeId;
 use process_hub_tcp::{Identity, Tls, TlsFiles};
-use process_hub_typed::__private::layer::{DAMAGED_PEM, pem_certificates};
-use tokio_rustls::rustls::pki_types::CertificateDer;
-use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
+use process_hub_tls::pem;
 
 use crate::args::CertificateArgs;
 use crate::authority::{self, Authority};
@@ -97,10 +95,6 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
 /// No authority is ever dropped, since other nodes may still have certificates from it. The returned `bool` is true if
 /// `signer` was added to a file that already had other authorities.
 fn trust_bundle_with(path: &Path, signer: &str) -> Outcome<(String, bool)> {
-    fn parse(text: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
-        CertificateDer::pem_slice_iter(text.as_bytes()).collect()
-    }
-
     let unusable = |problem: String| {
         Failure::usage(format!("cannot read the trusted authorities in {}: {problem}", path.display()))
             .hint("nothing was changed: mend the file, or remove it to trust only the signing authority")
@@ -112,17 +106,16 @@ fn trust_bundle_with(path: &Path, signer: &str) -> Outcome<(String, bool)> {
     };
 
     // A file of another type must not be overwritten.
-    let prepared = if text.trim().is_empty() {
-        Ok(String::new())
+    let trusted = if text.trim().is_empty() {
+        Vec::new()
     } else {
-        pem_certificates(text.as_bytes())
+        pem::certificates(text.as_bytes()).map_err(|cause| unusable(cause.to_owned()))?
     };
 
-    let trusted = prepared.and_then(|text| parse(&text).map_err(|_| DAMAGED_PEM));
-    let trusted = trusted.map_err(|cause| unusable(cause.to_owned()))?;
+    let signers = pem::certificates(signer.as_bytes()).map_err(Failure::usage)?;
     Ok(if trusted.is_empty() {
         (signer.to_owned(), false)
-    } else if parse(signer).map_err(Failure::usage)?.iter().all(|one| trusted.contains(one)) {
+    } else if signers.iter().all(|one| trusted.contains(one)) {
         (text, false)
     } else {
         (format!("{}\n{signer}", text.trim_end()), true)
@@ -145,13 +138,6 @@ fn name_as_path(name: &str) -> Outcome<PathBuf> {
     if is_plain { Ok(PathBuf::from(name)) } else { Err(usage()) }
 }
 
-/// A temporary path next to `path`, unique to this process.
-fn temporary_path(path: &Path) -> PathBuf {
-    let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(format!(".{}.new", std::process::id()));
-    path.with_file_name(name)
-}
-
 fn create_dir(dir: &Path) -> Outcome {
     fs::create_dir_all(dir).map_err(|error| Failure::failed(format!("cannot make {}: {error}", dir.display())))
 }
@@ -170,29 +156,20 @@ fn write(path: &Path, text: &str, access: Access) -> Outcome {
 
 /// Replaces a file atomically, by renaming a temporary file, so that readers never see a partial write.
 pub(crate) fn replace_atomically(path: &Path, text: &str, access: Access) -> io::Result<()> {
-    let beside = temporary_path(path);
-    write_new(&beside, text, access).and_then(|()| fs::rename(&beside, path))
-}
+    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
+    let mut builder = tempfile::Builder::new();
+    builder.suffix(".new");
 
-fn write_new(path: &Path, text: &str, access: Access) -> io::Result<()> {
-    // Remove any file left by an earlier process with the same id: its permissions may be too open.
-    match fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
+    // By default, only the owner can read the file.
+    if access == Access::World {
+        #[cfg(unix)]
+        builder.permissions(std::os::unix::fs::PermissionsExt::from_mode(0o666));
     }
 
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    if access == Access::Owner {
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    }
-
-    #[cfg(not(unix))]
-    let _ = access;
-    let mut file = options.open(path)?;
+    let mut file = builder.tempfile_in(dir.unwrap_or(Path::new(".")))?;
     file.write_all(text.as_bytes())?;
-    file.sync_all()
+    file.as_file().sync_all()?;
+    file.persist(path).map(drop).map_err(|failure| failure.error)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use process_hub_admin::__private::{is_loopback, origin};
 use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tls, Tokens, Verb};
 use process_hub_admin::{AdminServer, Probes};
 use process_hub_durable::Durable;
-use process_hub_typed::__private::layer::{pem_certificates, pem_key};
+use process_hub_tls::pem;
 use process_hub_typed::Hub;
 use serde::Deserialize;
 use serde_json::json;
@@ -16,7 +16,6 @@ use toml::Table;
 use toml::de::{DeTable, Deserializer};
 
 use crate::failure::{Failure, Outcome};
-use crate::file_type::{self, Type};
 use crate::tally::{Change, Question, Tally};
 use crate::watched::WatchedFile;
 use crate::written::{Role, ValueResolver};
@@ -103,7 +102,7 @@ fn redacted_error(text: &str, error: &toml::de::Error) -> String {
         _ => (message, ""),
     };
 
-    format!("line {line}: {before}{after}{}", input::lookalike_hint(text, line))
+    format!("line {line}: {before}{after}")
 }
 
 fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
@@ -131,9 +130,7 @@ fn parse(text: &str, values: &mut ValueResolver) -> Result<File, String> {
 fn load_and_replace_tokens(path: &Path, tokens: &Tokens) -> Outcome<File> {
     let text = read(path)?;
     let mut values = ValueResolver::default();
-    let file = parse(&text, &mut values);
-    let file = file
-        .map_err(|problem| invalid_file_error(path, file_type::explain_parse_error(Type::Gateway, &text, problem)))?;
+    let file = parse(&text, &mut values).map_err(|problem| invalid_file_error(path, problem))?;
     values.log(path.display());
 
     let allow = |grant: Grant, it: &Allowed| match (&it.id, &it.id_prefix) {
@@ -195,8 +192,11 @@ fn read_chain_and_key(chain: &Path, key: &Path) -> Outcome<(String, String)> {
     let no_chain = |cause: &str| invalid_file_error(chain, format_args!("it holds no certificate: {cause}"));
     let no_key = |cause: &str| invalid_file_error(key, format_args!("it holds no usable private key: {cause}"));
 
-    let chain_pem = pem_certificates(read(chain)?.as_bytes()).map_err(no_chain)?;
-    let key_pem = pem_key(read(key)?.as_bytes()).map_err(no_key)?;
+    let chain_pem = read(chain)?;
+    pem::certificates(chain_pem.as_bytes()).map_err(no_chain)?;
+
+    let key_pem = read(key)?;
+    pem::private_key(key_pem.as_bytes()).map_err(no_key)?;
     Ok((chain_pem, key_pem))
 }
 

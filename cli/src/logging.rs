@@ -1,5 +1,6 @@
 //! The node's log. Each event takes exactly one line, even if its fields contain line breaks.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::io::{self, IsTerminal};
 
@@ -17,12 +18,14 @@ use crate::output::escaped;
 /// Logs to standard error through a background thread, so that a stalled or closed reader cannot block or end the node.
 /// New lines are dropped while the queue (over 100,000 lines) is full. Dropping the returned guard flushes the queue.
 pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
-    let level = fallback_level(args.log.trim());
-    let directives = level.map_or_else(|| args.log.clone(), |level| format!("{level},{}", args.log));
-    let filter = EnvFilter::try_new(directives).map_err(|error| {
-        Failure::usage(format!("--log {}: {error}", args.log))
-            .hint("give a level, or a filter such as info,process_hub=debug")
-    })?;
+    let refusal = |problem: &dyn fmt::Display| {
+        Failure::usage(format!("--log {}: {problem}", args.log))
+            .hint("give off, error, warn, info, debug or trace, or a filter such as info,process_hub=debug")
+    };
+    if is_unknown_level(&args.log) {
+        return Err(refusal(&"there is no such level"));
+    }
+    let filter = EnvFilter::try_new(&args.log).map_err(|error| refusal(&error))?;
 
     // Turn off the tracing spans of children's callbacks, unless `--log` names them: this program exports no traces, so
     // the spans would only slow calls down.
@@ -35,35 +38,27 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
     let set = match args.log_format {
         LogFormat::Text => builder
             .with_writer(writer)
-            .with_ansi(io::stderr().is_terminal())
+            .with_ansi(has_colours(io::stderr().is_terminal(), std::env::var_os("NO_COLOR").as_deref()))
             .fmt_fields(EscapedFields)
             .try_init(),
         LogFormat::Json => builder.with_writer(move || EscapedJson(writer.clone())).json().try_init(),
     };
 
     set.map_err(Failure::failed)?;
-    if let Some(level) = level {
-        let levels = "off, error, warn, info, debug and trace";
-        tracing::warn!("--log {} is no level, so the node logs at `{level}`: the levels are {levels}", args.log);
-    }
-
     Ok(flushed)
 }
 
-/// The level to add to a filter that is one word but no level. Such a word selects only the module of that name, so the
-/// log would usually stay empty.
-fn fallback_level(filter: &str) -> Option<&'static str> {
+/// Whether a filter is one word but no level. Such a word selects only the module of that name, so the log would usually
+/// stay empty.
+pub(crate) fn is_unknown_level(filter: &str) -> bool {
+    let filter = filter.trim();
     let is_word = !filter.contains([',', '=', ':', '[']) && !filter.starts_with("process_hub");
-    if !is_word || filter.parse::<LevelFilter>().is_ok() {
-        return None;
-    }
+    is_word && filter.parse::<LevelFilter>().is_err()
+}
 
-    let terse = ["warn", "err", "crit", "fatal", "none", "quiet", "silent"];
-    Some(if terse.iter().any(|start| filter.to_lowercase().starts_with(start)) {
-        "warn"
-    } else {
-        "info"
-    })
+/// Follows the convention of `NO_COLOR`, under which an empty value counts as unset.
+fn has_colours(is_terminal: bool, no_color: Option<&OsStr>) -> bool {
+    is_terminal && no_color.is_none_or(OsStr::is_empty)
 }
 
 /// Escapes control characters in the message and fields of a text log line. The timestamp, level and other parts are
@@ -90,5 +85,17 @@ impl<W: io::Write> io::Write for EscapedJson<W> {
 
     fn flush(&mut self) -> io::Result<()> {
         self.0.flush()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_color_turns_a_terminals_colours_off() {
+        let on_terminal = [None, Some(""), Some("1")].map(|value| has_colours(true, value.map(OsStr::new)));
+        assert_eq!(on_terminal, [true, true, false]);
+        assert!(!has_colours(false, None));
     }
 }

@@ -13,7 +13,6 @@ mod demo;
 mod descriptors;
 mod echo;
 mod failure;
-mod file_type;
 mod gateway;
 mod generate;
 mod input;
@@ -48,6 +47,10 @@ fn main() -> ExitCode {
     if let Some(status) = programs::act_as_helper() {
         return status;
     }
+
+    // The program owns its process. Unlike the libraries' own provider, this one runs on every processor.
+    #[expect(deprecated, reason = "rustls's other provider takes a minute of C to build")]
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
 
     match args::parse().and_then(run) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,9 +1,8 @@
 //! The node's metrics, in the Prometheus text format.
 
 use std::fmt::Write;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
-use cpu_time::ProcessTime;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use crate::failure::{Failure, Outcome};
@@ -18,7 +17,6 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// The process-wide metrics recorder.
 pub(crate) struct Recorder {
     handle: PrometheusHandle,
-    began_at: SystemTime,
 }
 
 impl Recorder {
@@ -34,53 +32,55 @@ impl Recorder {
             }
         });
 
-        Ok(Self { handle, began_at: SystemTime::now() })
+        Ok(Self { handle })
     }
 
     /// All metrics as text.
     pub(crate) fn render(&self) -> String {
         let mut text = self.handle.render();
-        append_process_metrics(&mut text, self.began_at);
+        append_process_metrics(&mut text);
         text
     }
 }
 
-/// Appends the process metrics, under the names that the official Prometheus client libraries use.
-fn append_process_metrics(text: &mut String, began: SystemTime) {
-    let mut append = |name: &str, kind: &str, help: &str, value: f64| {
-        // Writing into a string cannot fail.
-        let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n\n");
+/// Appends the process metrics, under the names that the official Prometheus client libraries use. The library's own
+/// collector would cut the processor time to whole seconds.
+fn append_process_metrics(text: &mut String) {
+    let mut append = |name: &str, kind: &str, help: &str, value: Option<f64>| {
+        if let Some(value) = value {
+            // Writing into a string cannot fail.
+            let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}\n\n");
+        }
     };
-    let seconds = ProcessTime::now().as_duration().as_secs_f64();
+
+    let process = metrics_process::collector::collect();
+    let seconds = process.cpu_seconds_total;
     append(
         "process_cpu_seconds_total",
         "counter",
         "Time that all processors have spent on the process",
         seconds,
     );
+    append(
+        "process_start_time_seconds",
+        "gauge",
+        "When the process began, since 1970",
+        number(process.start_time_seconds),
+    );
+    append(
+        "process_resident_memory_bytes",
+        "gauge",
+        "Memory that the process takes",
+        number(process.resident_memory_bytes),
+    );
 
-    let began = began.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
-    append("process_start_time_seconds", "gauge", "When the process began, since 1970", began);
-    if let Some(memory) = memory_stats::memory_stats() {
-        append(
-            "process_resident_memory_bytes",
-            "gauge",
-            "Memory that the process takes",
-            number(memory.physical_mem),
-        );
-    }
-
-    #[cfg(unix)]
-    if let Some(open) = crate::descriptors::open_count() {
-        let most = usize::try_from(crate::descriptors::soft_limit()).unwrap_or(usize::MAX);
-        // Manual: Only on Linux and macOS
-        append("process_open_fds", "gauge", "File descriptors that are open", number(open));
-        // Manual: Only on Linux and macOS
-        append("process_max_fds", "gauge", "File descriptors that may be open", number(most));
-    }
+    // Manual: On Windows, handles
+    append("process_open_fds", "gauge", "File descriptors that are open", number(process.open_fds));
+    // Manual: On Windows, handles
+    append("process_max_fds", "gauge", "File descriptors that may be open", number(process.max_fds));
 }
 
 #[expect(clippy::cast_precision_loss, reason = "no memory or table has 53 bits")]
-fn number(value: usize) -> f64 {
-    value as f64
+fn number(value: Option<u64>) -> Option<f64> {
+    value.map(|value| value as f64)
 }

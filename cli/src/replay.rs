@@ -13,7 +13,6 @@ use process_hub_typed::record::{Head, RecordError, Recorded, Replay, ReplayError
 
 use crate::args::ReplayArgs;
 use crate::failure::{Failure, Outcome};
-use crate::file_type::{self, Type};
 use crate::output::line;
 use crate::overwrite::{self, FileKind};
 
@@ -143,9 +142,6 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<ReplayResult> {
             }
             (Err(error @ (RecordError::Damaged { .. } | RecordError::Unreadable { .. })), _) => {
                 return Err(Failure::failed(format!("{}: {error}", path.display())));
-            }
-            (Err(error @ RecordError::Mark), _) => {
-                return Err(wrong(&error).hint(file_type::describe_mismatch(Type::Other, &bytes).unwrap_or_default()));
             }
             (Err(error), _) => return Err(wrong(&error)),
         };

@@ -4,11 +4,9 @@ use std::fmt;
 use std::path::Path;
 
 use process_hub_admin::MIN_SECRET_BYTES;
-use process_hub_typed::__private::layer::foreign;
 
 use crate::failure::{Failure, Outcome};
-use crate::file_type::{self, Type};
-use crate::{input, written};
+use crate::input;
 
 /// A secret, redacted in `Debug` output so that it stays out of logs.
 #[derive(Clone)]
@@ -103,23 +101,12 @@ fn read(path: &Path, description: &str, most: usize) -> Outcome<Vec<String>> {
         .take(most + 1)
         .collect();
 
-    if lines.len() > most {
-        if let Some(words) = file_type::describe_mismatch(Type::Other, text.as_bytes()) {
-            return Err(unusable(words));
-        }
-    } else if let Some(mistake) = foreign(text.as_bytes()).or_else(|| lines.iter().copied().find_map(likely_mistake)) {
-        tracing::warn!("the {description} file {} is used as written, although {mistake}", path.display());
+    if lines.len() <= most && lines.iter().any(|line| line.starts_with("# ")) {
+        let path = path.display();
+        tracing::warn!("the {description} file {path} has a comment, which counts as a secret: remove the comment");
     }
 
     Ok(lines.into_iter().map(str::to_owned).collect())
-}
-
-fn likely_mistake(line: &str) -> Option<&'static str> {
-    if line.starts_with("# ") {
-        Some("it has a comment, which counts as a secret: remove the comment")
-    } else {
-        written::is_suspect_secret(line).then_some("a line looks like a placeholder: write the secret itself")
-    }
 }
 
 /// Returns a warning if every user of this machine can read or change the file.

@@ -9,7 +9,6 @@ use process_hub_typed::HubBuilder;
 
 use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};
-use crate::file_type::{self, Type};
 use crate::tally::Tally;
 use crate::written::{self, Role, ValueResolver};
 use crate::{input, secret};
@@ -50,12 +49,12 @@ fn reread_url(path: &Path) -> Option<String> {
 
 fn url_in(text: &str, values: &mut ValueResolver) -> Result<String, String> {
     let text = text.trim();
-    // No URL begins like one of those types.
-    match file_type::describe_mismatch(Type::Other, text.as_bytes()) {
-        Some(words) => Err(words.to_owned()),
-        None if text.lines().count() != 1 => Err("it must have one line".to_owned()),
-        None if text.starts_with(['"', '\'']) => Err("the URL is in quotes: remove them".to_owned()),
-        None => values.resolve("the URL", text, Role::Store),
+    if text.lines().count() != 1 {
+        Err("it must have one line".to_owned())
+    } else if text.starts_with(['"', '\'']) {
+        Err("the URL is in quotes: remove them".to_owned())
+    } else {
+        values.resolve("the URL", text, Role::Store)
     }
 }
 

@@ -31,8 +31,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
+use reqwest::Url;
 use reqwest::header::HeaderValue;
-use reqwest::{Certificate, Url};
+use rustls::{ClientConfig, RootCertStore};
+use rustls_platform_verifier::BuilderVerifierExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -75,29 +77,36 @@ fn checked_key(key: &str) -> Result<&str, Error> {
     }
 }
 
-/// An HTTP client that trusts these authorities, or else the system's.
-fn http(authorities: Option<Vec<Certificate>>) -> Result<reqwest::Client, Error> {
-    // This fails if the program has chosen a provider already, which is then used.
-    #[allow(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+/// A configuration that trusts these authorities, or else the system's.
+fn tls(authorities: Option<RootCertStore>) -> Result<ClientConfig, Error> {
+    let failed = |error: rustls::Error| Error::invalid(format!("TLS cannot be set up: {error}"));
+    let provider = process_hub_tls::provider().map_err(Error::invalid)?;
+    let builder = ClientConfig::builder_with_provider(provider);
+    let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
 
+    let builder = match authorities {
+        Some(authorities) => builder.with_root_certificates(authorities),
+        None => builder.with_platform_verifier().map_err(failed)?,
+    };
+    Ok(builder.with_no_client_auth())
+}
+
+fn http(authorities: Option<RootCertStore>) -> Result<reqwest::Client, Error> {
     // An event stream has a sign of life every 5 s, and a gateway gives up on a call after 15 s.
     let builder = reqwest::Client::builder()
         .read_timeout(Duration::from_secs(20))
         .connect_timeout(Duration::from_secs(3));
-    let mut builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none());
-    if let Some(authorities) = authorities {
-        builder = builder.tls_certs_only(authorities);
-    }
+    let builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none());
 
     builder
+        .tls_backend_preconfigured(tls(authorities)?)
         .build()
         .map_err(|error| Error::invalid(format!("TLS cannot be set up: {}", error::with_causes(&error))))
 }
 
 impl Client {
     /// A client of the gateways at these URLs. It connects with its first request, and trusts the system's authorities.
-    /// It makes `ring` the process's provider for rustls, unless your program has installed one before.
+    /// It uses the provider of rustls that your program has installed, if there is one, and installs none.
     ///
     /// # Errors
     /// When there is no URL, or a URL or the token is malformed.
@@ -118,8 +127,8 @@ impl Client {
         authorization.set_sensitive(true);
 
         // A system without authorities trusts none, until `with_authorities` names some.
-        let http = http(gateways.iter().all(|url| url.scheme() == "http").then(Vec::new))
-            .or_else(|_| http(Some(Vec::new())))?;
+        let http = http(gateways.iter().all(|url| url.scheme() == "http").then(RootCertStore::empty))
+            .or_else(|_| http(Some(RootCertStore::empty())))?;
         Ok(Self {
             http,
             gateways,
@@ -134,9 +143,15 @@ impl Client {
     /// # Errors
     /// When there is no valid certificate.
     pub fn with_authorities(self, pem: &[u8]) -> Result<Self, Error> {
-        let found = Certificate::from_pem_bundle(pem).ok().filter(|found| !found.is_empty());
-        let found = found.ok_or_else(|| Error::invalid("the authorities cannot be read: give certificates in PEM"))?;
-        Ok(Self { http: http(Some(found))?, ..self })
+        let unreadable = |cause: &dyn std::fmt::Display| {
+            Error::invalid(format!("the authorities cannot be read ({cause}): give certificates in PEM"))
+        };
+
+        let mut authorities = RootCertStore::empty();
+        for certificate in process_hub_tls::pem::certificates(pem).map_err(|cause| unreadable(&cause))? {
+            authorities.add(certificate).map_err(|error| unreadable(&error))?;
+        }
+        Ok(Self { http: http(Some(authorities))?, ..self })
     }
 
     /// Sets for how long a request is repeated. The default and the maximum are 30 s.

@@ -1,7 +1,6 @@
 //! The items that only the other crates of this workspace use. Any release may change them.
 
 pub use crate::api::config::stored::spell_out_stored;
-pub use crate::api::config::text::parse_span;
 pub use crate::api::driver::held::Held;
 pub use crate::api::host;
 pub use crate::api::status::account::Accounting;
@@ -16,7 +15,7 @@ pub use crate::node::links::survey::Survey;
 #[cfg(any(test, feature = "buggify"))]
 pub use crate::placement::Grant;
 pub use crate::util::invariant::CHECKS_INVARIANTS;
-pub use crate::util::{causes, content, log, log_backoff};
+pub use crate::util::{causes, log, log_backoff};
 
 /// The choice among a name's addresses.
 pub mod choice {

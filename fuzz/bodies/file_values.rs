@@ -1,19 +1,19 @@
-//! Reads arbitrary bytes as a value in a file, and as a whole file of unknown type.
+//! Reads arbitrary bytes as a value in a file, and as a file in PEM.
 
 #![allow(unreachable_pub, reason = "tests include this file as a private module")]
 
-use process_hub_typed::__private::layer::{foreign, pem_certificates, pem_key};
+use process_hub_tls::pem;
 
 use super::value::{LITERAL_PREFIX, Role, resolve};
 
 /// Checks one fuzz input.
 pub fn run(bytes: &[u8]) {
-    let _ = foreign(bytes);
-    for prepare in [pem_certificates, pem_key] {
-        if let Ok(text) = prepare(bytes) {
-            assert!(prepare(text.as_bytes()).is_ok(), "a prepared file keeps its section");
-        }
+    if let Ok(found) = pem::certificates(bytes) {
+        let text = pem::mended(bytes);
+        let again = pem::certificates(text.as_bytes());
+        assert!(again.is_ok_and(|again| again.len() >= found.len()), "a mended file keeps its certificates");
     }
+    let _ = pem::private_key(bytes);
 
     let text = String::from_utf8_lossy(bytes);
     for role in [Role::Setting, Role::Prefix, Role::Path, Role::DataDir, Role::Store, Role::Secret, Role::Data] {

@@ -14,8 +14,8 @@ use toml::{Spanned, Table, Value};
 
 use super::NodeArgs;
 use crate::failure::{Failure, Outcome};
-use crate::file_type::{self, Type};
 use crate::input::{self, Scalar};
+use crate::logging;
 use crate::programs::allowed::AllowList;
 use crate::written::{self, Role, ValueResolver};
 use crate::{secret, store};
@@ -67,9 +67,7 @@ pub(super) fn expand(line: &mut Vec<OsString>) -> Outcome<File> {
     let name = input::display_name(path);
     let text = input::read(path).map_err(|problem| refused(format!("cannot read {name}: {problem}")))?;
     let source = Source { path, text: &text, command: &command, given_args: &given };
-    source
-        .add_to(line)
-        .map_err(|problem| refused(file_type::explain_parse_error(Type::Config, &text, problem)))
+    source.add_to(line).map_err(refused)
 }
 
 /// Logs the warnings about the file, and about its flags that can have no effect. Those are no errors, since several
@@ -139,6 +137,15 @@ impl Source<'_> {
                 _ => {}
             }
 
+            let value = match value.as_str() {
+                Some(word) if key == "log" && logging::is_unknown_level(word) => {
+                    let level = stored_level(word);
+                    values.warn(format_args!("log: `{word}` is no level, so the node logs at `{level}`: write that"));
+                    toml::Value::String(format!("{level},{word}"))
+                }
+                _ => value,
+            };
+
             line.splice(
                 2..2,
                 file.flag_arguments(arg, value, self.given_args)
@@ -165,11 +172,7 @@ impl Source<'_> {
 
             // The usual description quotes the line.
             if text.lines().nth(line - 1).is_some_and(secret::may_have_password) {
-                return format!(
-                    "{name} is invalid: line {line}: {}{}",
-                    error.message(),
-                    input::lookalike_hint(text, line)
-                );
+                return format!("{name} is invalid: line {line}: {}", error.message());
             }
 
             format!("{name} is invalid: {}", input::toml_problem(text, &error))
@@ -227,6 +230,17 @@ impl Source<'_> {
             "data-dir" => Some(Role::DataDir),
             _ => Some(if is_path { Role::Path } else { Role::Setting }),
         }
+    }
+}
+
+/// The level that an unknown word has in a file, which every later release must read alike. The flag refuses the word.
+fn stored_level(word: &str) -> &'static str {
+    let word = word.trim().to_lowercase();
+    let terse = ["warn", "err", "crit", "fatal", "none", "quiet", "silent"];
+    if terse.iter().any(|start| word.starts_with(start)) {
+        "warn"
+    } else {
+        "info"
     }
 }
 

@@ -2,9 +2,20 @@
 
 use std::time::Duration;
 
-pub(crate) use process_hub_core::__private::parse_span as with_unit;
-
 const DAY: Duration = Duration::from_secs(86_400);
+
+/// Reads numbers with units, such as `1m30s`.
+pub(crate) fn with_unit(text: &str) -> Result<Duration, String> {
+    // A stored configuration may have `.5s`.
+    let zero = if text.trim_start().starts_with('.') { "0" } else { "" };
+    let whole = format!("{zero}{}", text.trim());
+
+    // A longer time would overflow the clock.
+    let span = humantime::parse_duration(&whole)
+        .ok()
+        .filter(|span| u64::try_from(span.as_nanos()).is_ok());
+    span.ok_or_else(|| format!("`{text}` is not a duration: write it as 500ms, 1.5s, 1m30s, 6h or 2d"))
+}
 
 /// A bare number counts seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
@@ -38,6 +49,15 @@ mod tests {
         }
         assert_eq!((millis("1us"), days("48h")), (Ok(1), Ok(2)));
         assert!(["36h", "0", "3651d"].iter().all(|text| days(text).is_err()));
+    }
+
+    #[test]
+    fn durations_are_read_as_go_and_systemd_write_them() {
+        for (text, seconds) in
+            [("1m30s", 90), ("2m0s", 120), ("5min", 300), ("1h 30min", 5_400), ("0.1h", 360), (".5m", 30)]
+        {
+            assert_eq!(with_unit(text), Ok(Duration::from_secs(seconds)), "{text}");
+        }
     }
 
     #[test]

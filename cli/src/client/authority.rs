@@ -1,11 +1,9 @@
 //! The certificate authorities that a client trusts when the admin API is behind TLS.
 
 use std::path::Path;
-use std::sync::Arc;
 
-use process_hub_typed::__private::layer::{DAMAGED_PEM, pem_certificates};
-use tokio_rustls::rustls::crypto;
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, TlsProvider, parse_pem};
+use process_hub_tls::pem;
+use ureq::tls::{Certificate, RootCerts, TlsConfig, TlsProvider};
 
 use crate::failure::{Failure, Outcome};
 use crate::input;
@@ -16,8 +14,7 @@ pub(super) fn client_tls_config(file: Option<&Path>) -> Outcome<TlsConfig> {
         Some(path) => from_file(path)?,
         None => from_system()?,
     };
-    #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = process_hub_tls::provider().map_err(Failure::failed)?;
     let config = TlsConfig::builder()
         .provider(TlsProvider::Rustls)
         .root_certs(RootCerts::new_with_certs(&roots));
@@ -30,20 +27,12 @@ fn from_file(path: &Path) -> Outcome<Vec<Certificate<'static>>> {
             .hint("name a file with the authority's certificate in PEM")
     };
     let text = input::read(path).map_err(|problem| unusable(&problem))?;
-    let text = pem_certificates(text.as_bytes());
-    let text = text.map_err(|cause| unusable(&format!("it holds no certificate: {cause}")))?;
-    let mut found = Vec::new();
-    for item in parse_pem(text.as_bytes()) {
-        if let PemItem::Certificate(certificate) = item.map_err(|_| unusable(&DAMAGED_PEM))? {
-            found.push(certificate);
-        }
-    }
-
-    if found.is_empty() {
-        Err(unusable(&"it holds no certificate"))
-    } else {
-        Ok(found)
-    }
+    let found = pem::certificates(text.as_bytes());
+    let found = found.map_err(|cause| unusable(&format!("it holds no certificate: {cause}")))?;
+    Ok(found
+        .iter()
+        .map(|certificate| Certificate::from_der(certificate).to_owned())
+        .collect())
 }
 
 fn from_system() -> Outcome<Vec<Certificate<'static>>> {

@@ -324,7 +324,7 @@ fn read_message(argument: &str) -> Outcome<Value> {
 
 fn parse_json_argument(description: &str, text: &str) -> Outcome<Value> {
     let value = serde_json::from_str(text).map_err(|error| {
-        Failure::usage(format!("{description} is not JSON: {}", input::json_problem(text, &error)))
+        Failure::usage(format!("{description} is not JSON: {error}"))
             .hint("quote it for the shell, such as '{\"add\":3}'")
     })?;
     match exact::beyond_64_bits(text) {

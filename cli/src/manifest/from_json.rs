@@ -7,7 +7,7 @@ use serde_json::{Deserializer, Map, Value};
 
 use super::{Entry, Located};
 use crate::api::LARGEST_PARSED_VALUE;
-use crate::input::{LineIndex, json_problem, shortened};
+use crate::input::{LineIndex, shortened};
 use crate::{exact, size};
 
 #[derive(Deserialize)]
@@ -63,7 +63,7 @@ fn syntax_problem(text: &str, error: &serde_json::Error) -> String {
     if COMMENTS.iter().any(|&(begin, _)| rest.starts_with(begin)) {
         return format!("line {}: JSON has no comments: remove this one, or write the manifest in TOML", error.line());
     }
-    json_problem(text, error)
+    error.to_string()
 }
 
 fn entry(text: &str, line: usize) -> Result<Entry, String> {

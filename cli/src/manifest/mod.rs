@@ -35,7 +35,6 @@ use serde_json::{Map, Value};
 use crate::api::{Mapping, NewChild};
 use crate::echo::Echo;
 use crate::failure::{Failure, Outcome};
-use crate::file_type::{self, Type};
 use crate::written::ValueResolver;
 use crate::{input, output, programs, size};
 
@@ -95,9 +94,7 @@ fn read_with(path: &Path, parse: fn(&str) -> Result<Manifest, String>, warn: fn(
         Failure::usage(format!("cannot read the manifest {name}: {problem}"))
             .hint("name a file with [[child]] entries; examples/children.toml is one")
     })?;
-    let manifest = parse(&text).map_err(|problem| {
-        unusable_manifest_error(&name, &file_type::explain_parse_error(Type::Manifest, &text, problem))
-    })?;
+    let manifest = parse(&text).map_err(|problem| unusable_manifest_error(&name, &problem))?;
     manifest.value_warnings.warnings(&name).into_iter().for_each(warn);
     Ok(Manifest { name: Some(name), ..manifest })
 }
@@ -358,7 +355,7 @@ mod tests {
             ("[[child]]\nid = \"a\"\nkind = \"echo\"\nargs = 2020-01-01\n", "put it in quotes"),
             ("[[child]]\nid = \"a\"\nkind = \"echo\"\nrestart = \"never\"\n", "unknown variant `never`"),
             ("[[child]\n", "line 1"),
-            ("[[child]]\nid = 'a{n}'\nkind = 'echo'\ncount = ${N}\n", "line 4 has a placeholder outside quotes"),
+            ("[[child]]\nid = 'a{n}'\nkind = 'echo'\ncount = ${N}\n", "line 4"),
         ] {
             let problem = parse(text).unwrap_err();
             assert!(problem.contains(words), "{text:?} said {problem:?}, which lacks {words:?}");
@@ -430,7 +427,7 @@ mod tests {
             (format!("/* the\nchildren */\n# all\n{good}"), "line 1: JSON has no comments"),
             (format!("[\n  // the first\n{good}]"), "line 2: JSON has no comments"),
             (format!("[{good},]"), "line 1 column"),
-            (format!("{good}\n{{\"id\":\u{a0}\"b\"}}"), "line 2, column 7 has a no-break space"),
+            (format!("{good}\n{{\"id\":\u{a0}\"b\"}}"), "line 2 column 7"),
             (
                 format!("{good}\n{{\"id\": \"b\", \"kind\": \"echo\", \"args\": 123456789012345678901}}"),
                 "line 2: the number",

@@ -11,7 +11,7 @@ use std::path::Path;
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-pub(crate) use self::value::{LITERAL_PREFIX, Role, is_suspect_secret};
+pub(crate) use self::value::{LITERAL_PREFIX, Role};
 use crate::input::LineIndex;
 
 /// The most warnings about one file.

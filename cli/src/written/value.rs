@@ -5,6 +5,8 @@
 
 use std::ops::Range;
 
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
 pub(crate) const LITERAL_PREFIX: &str = "literal:";
 
 /// The use of a value, which decides how much of it is interpreted.
@@ -29,7 +31,7 @@ pub(crate) enum Role {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct ResolvedValue {
     pub(crate) text: String,
-    /// Whether a part that looks like a placeholder was kept as written.
+    /// Whether a `${NAME}` was kept as written.
     pub(crate) has_suspect_placeholder: bool,
 }
 
@@ -50,9 +52,7 @@ pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Resul
         (None, Role::Store) => reader.store(text.trim())?,
         (None, Role::Secret) => reader.secret(text)?,
         (None, Role::Data) => {
-            let is_home = text.starts_with("~/") || text.contains("=~/");
-            reader.has_suspect_placeholder =
-                is_home || placeholder_candidates(text).any(|rest| leading_placeholder(rest).is_some());
+            reader.has_suspect_placeholder = has_variable(text);
             text.to_owned()
         }
     };
@@ -64,8 +64,8 @@ fn refusal(problem: &str) -> String {
     format!("{problem}, or begin the value with `{LITERAL_PREFIX}` to use it as written")
 }
 
-fn not_expanded(form: &str) -> String {
-    refusal(&format!("{form} is not expanded: write the value itself or a variable as `${{NAME}}`"))
+fn not_expanded() -> String {
+    refusal("only `${NAME}` is expanded, and no other placeholder: write the value itself")
 }
 
 struct Reader<'a> {
@@ -81,7 +81,7 @@ impl Reader<'_> {
         value.filter(|value| !value.is_empty()).ok_or_else(unset)
     }
 
-    fn expand(&mut self, text: &str) -> Result<String, String> {
+    fn expand(&self, text: &str) -> Result<String, String> {
         let mut expanded = String::new();
         let mut copied = 0;
         for rest in placeholder_candidates(text) {
@@ -89,12 +89,8 @@ impl Reader<'_> {
                 expanded.push_str(&text[copied..text.len() - rest.len()]);
                 expanded.push_str(&self.variable(name)?);
                 copied = text.len() - after.len();
-            } else if let Some((form, _)) = leading_placeholder(rest) {
-                return Err(not_expanded(form));
-            } else {
-                self.has_suspect_placeholder |= rest
-                    .strip_prefix('$')
-                    .is_some_and(|rest| !leading_variable_name(rest).is_empty());
+            } else if begins_with_placeholder(rest) {
+                return Err(not_expanded());
             }
         }
 
@@ -102,9 +98,9 @@ impl Reader<'_> {
         Ok(expanded)
     }
 
-    fn setting(&mut self, text: &str) -> Result<String, String> {
-        if let Some(form) = bracketed_form(text) {
-            return Err(not_expanded(form));
+    fn setting(&self, text: &str) -> Result<String, String> {
+        if is_bracketed(text) {
+            return Err(not_expanded());
         }
 
         let text = self.expand(text)?;
@@ -117,7 +113,7 @@ impl Reader<'_> {
         }
     }
 
-    fn path(&mut self, text: &str) -> Result<String, String> {
+    fn path(&self, text: &str) -> Result<String, String> {
         let path = self.setting(text)?;
         match path.strip_prefix('~') {
             None => Ok(path),
@@ -133,7 +129,7 @@ impl Reader<'_> {
         if let Some((name, "")) = split_variable_reference(text) {
             return self.variable(name);
         }
-        self.has_suspect_placeholder |= is_suspect_secret(text);
+        self.has_suspect_placeholder |= has_variable(text);
         Ok(text.to_owned())
     }
 
@@ -153,11 +149,8 @@ impl Reader<'_> {
     }
 }
 
-/// Whether a secret is a placeholder as a whole, or has a `${NAME}` in it.
-pub(crate) fn is_suspect_secret(text: &str) -> bool {
-    leading_placeholder(text).is_some_and(|(_, is_whole)| is_whole)
-        || bracketed_form(text).is_some()
-        || placeholder_candidates(text).any(|rest| split_variable_reference(rest).is_some())
+fn has_variable(text: &str) -> bool {
+    placeholder_candidates(text).any(|rest| split_variable_reference(rest).is_some())
 }
 
 /// The ends of `text` that begin with a character with which a placeholder can begin.
@@ -185,50 +178,36 @@ fn split_variable_reference(text: &str) -> Option<(&str, &str)> {
     (!name.is_empty()).then_some((name, after))
 }
 
-/// The form of the placeholder with which `text` begins, and whether the placeholder is all of it.
-fn leading_placeholder(text: &str) -> Option<(&'static str, bool)> {
-    const PAIRS: [(&str, &str, &str); 6] = [
-        ("${", "}", "`${…}` with anything but a name in it"),
-        ("$(", ")", "`$(…)`"),
-        ("$env:", "", "`$env:NAME`"),
-        ("{{", "}}", "the template `{{…}}`"),
-        ("{%", "%}", "the template `{%…%}`"),
-        ("<%", "%>", "the template `<%…%>`"),
-    ];
-
+/// Whether `text` begins with a placeholder of a shell or a template. In a store's URL, one would open an empty store.
+fn begins_with_placeholder(text: &str) -> bool {
     // In the id of a manifest, `{{n}}` is a number in braces.
-    if let Some((_, close, form)) = PAIRS.iter().find(|pair| text.starts_with(pair.0) && !text.starts_with("{{n}")) {
-        return Some((*form, text.ends_with(close)));
+    if ["${", "$(", "$env:", "{{", "{%", "<%"]
+        .iter()
+        .any(|start| text.starts_with(start))
+    {
+        return !text.starts_with("{{n}");
     }
 
-    let rest = text.strip_prefix(['$', '%'])?;
+    let Some(rest) = text.strip_prefix(['$', '%']) else { return false };
     let name = leading_variable_name(rest);
-    let after = &rest[name.len()..];
-    let is_capitals = name.len() > 1 && name != name.to_lowercase() && name == name.to_uppercase();
     if text.starts_with('$') {
-        return is_capitals.then_some(("`$NAME` without braces", after.is_empty()));
+        return name.len() > 1 && name != name.to_lowercase() && name == name.to_uppercase();
     }
 
-    let after = after.strip_prefix('%')?;
     // A URL has bytes such as `%C3%A9`.
     let is_byte = |text: &str| {
         text.get(..2)
             .is_some_and(|two| two.bytes().all(|byte| byte.is_ascii_hexdigit()))
     };
-    (name.len() > 1 && !(is_byte(name) && is_byte(after))).then_some(("`%NAME%`", after.is_empty()))
+    let after = rest[name.len()..].strip_prefix('%');
+    name.len() > 1 && after.is_some_and(|after| !(is_byte(name) && is_byte(after)))
 }
 
-/// The form of a value that is a command in backticks, or a blank to fill in.
-fn bracketed_form(text: &str) -> Option<&'static str> {
-    let is_words = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || " -_./".contains(c));
-    let is_between = |open: char, close: char| {
-        text.strip_prefix(open)
-            .and_then(|it| it.strip_suffix(close))
-            .is_some_and(is_words)
-    };
-    is_between('`', '`')
-        .then_some("a command in backticks")
-        .or(is_between('<', '>').then_some("the blank `<…>`"))
+/// Whether a value is a command in backticks, or a blank to fill in.
+fn is_bracketed(text: &str) -> bool {
+    let inner = |open: char, close: char| text.strip_prefix(open)?.strip_suffix(close);
+    let words = inner('`', '`').or(inner('<', '>'));
+    words.is_some_and(|words| words.chars().all(|c| c.is_ascii_alphanumeric() || " -_./".contains(c)))
 }
 
 /// The place of the password in a URL, or in the pairs of a connection string.
@@ -265,7 +244,7 @@ fn locate_password(text: &str, is_url: bool) -> Option<Range<usize>> {
 /// Writes a password so that none of its characters ends it.
 fn quote_password(password: &str, is_url: bool) -> String {
     if is_url {
-        password.bytes().map(|byte| format!("%{byte:02X}")).collect::<Vec<_>>().concat()
+        utf8_percent_encode(password, NON_ALPHANUMERIC).to_string()
     } else {
         password.chars().flat_map(|c| ['\\', c]).collect()
     }

@@ -151,7 +151,7 @@ fn an_export_of_format_1_is_imported_whole() {
     for (text, words) in [
         (cut.as_bytes(), "ends too early"),
         (b"", "ends too early"),
-        (&utf_16, "UTF-16"),
+        (&utf_16, "not UTF-8"),
         (b"{\"id\":\"c\"}", "line 1"),
     ] {
         let (status, printed) = import(text);

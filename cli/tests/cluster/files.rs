@@ -67,7 +67,7 @@ fn certificates_may_start_with_a_bom() {
     std::fs::write(Path::new(&dir).join("node.pem"), wide).unwrap();
 
     let args = ["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--tls", &dir];
-    fails(&args, &["node.pem", "UTF-16", "save it as UTF-8"]);
+    fails(&args, &["node.pem", "BEGIN CERTIFICATE", "UTF-8"]);
 }
 
 #[test]
@@ -98,13 +98,13 @@ fn encoding_errors_name_the_remedy() {
     let space = write(dir.path(), "space", "[[child]]\nid =\u{a0}\"a\"\nkind = \"echo\"\n");
     for flag in ["--children", "--config", "--cookie-file"] {
         let node = ["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", flag];
-        fails(&[&node[..], &[&wide]].concat(), &[&wide, "UTF-16", "save it as UTF-8"]);
+        fails(&[&node[..], &[&wide]].concat(), &[&wide, "line 1", "save it as UTF-8"]);
         fails(&[&node[..], &[&latin]].concat(), &[&latin, "line 2", "save it as UTF-8"]);
         if flag != "--cookie-file" {
-            fails(&[&node[..], &[&space]].concat(), &["line 2, column 5 has a no-break space (U+00A0)"]);
+            fails(&[&node[..], &[&space]].concat(), &["line 2, column 5"]);
         }
     }
-    fails(&["start", "--file", &space], &["line 2, column 5 has a no-break space (U+00A0)"]);
+    fails(&["start", "--file", &space], &["line 2, column 5"]);
 }
 
 #[test]

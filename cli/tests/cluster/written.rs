@@ -1,4 +1,4 @@
-//! Tests that the values in a file mean what their author wrote, and that a wrong file is named as such.
+//! Tests that the values in a file mean what their author wrote, and that a wrong file is refused.
 
 use std::fs;
 use std::path::Path;
@@ -85,29 +85,29 @@ fn placeholders_and_files_of_another_type_are_refused() {
         format!("listen = '127.0.0.1:0'\n[[token]]\nsecret = 'hidden'\nprincipal = 'a'\nallow = [{allow}]")
     };
     for (flag, text, words) in [
-        ("--config", "store = 'postgres://u:hidden@$HOST/db'", "line 1: store: `$NAME` without braces"),
-        ("--config", "weight = {{ weight }}", "line 1 has a placeholder outside quotes"),
+        ("--config", "store = 'postgres://u:hidden@$HOST/db'", "line 1: store: only `${NAME}` is expanded"),
+        ("--config", "weight = {{ weight }}", "line 1"),
         ("--config", "[hubs.test]\n[hubs.'${STAGE}']", "the same name as another"),
         ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir: the variable MISSING is unset"),
         ("--config", "data_dir = 'beside'", "exists only beside this file"),
         ("--config", "store = 'sqlite:beside'", "exists only beside this file"),
-        ("--config", "name: n1", "it looks like YAML"),
-        ("--config", "[[child]]\nid = 'a'", "it is a manifest"),
-        ("--children", "{\"durable_export\":2}", "it is a backup"),
-        ("--children", "```json\n[]\n```", "a fence of Markdown"),
+        ("--config", "name: n1", "line 1"),
+        ("--config", "[[child]]\nid = 'a'", "unknown field `child`"),
+        ("--children", "{\"durable_export\":2}", "durable_export"),
+        ("--children", "```json\n[]\n```", "line 1"),
         (
             gateway,
             token("{ kind = 'tally', id_prefix = 'a:*', verbs = [] }").as_str(),
             "line 5: id_prefix: a prefix",
         ),
-        (gateway, "listen\u{a0}= 'a'", "a no-break space"),
+        (gateway, "listen\u{a0}= 'a'", "line 1"),
         (gateway, token("").replace("hidden", "${MISSING}").as_str(), "secret: the variable MISSING is unset"),
-        (gateway, "[hub]", "the configuration of a node"),
-        ("--store-file", "DATABASE_URL=postgres://u:hidden@db", "a list of environment variables"),
+        (gateway, "[hub]", "unknown field `hub`"),
+        ("--store-file", "DATABASE_URL=postgres://u:hidden@db", "--store-file"),
         ("--store-file", "\"sqlite:db\"", "in quotes"),
-        ("--store-file", "sqlite:%TEMP%/db", "`%NAME%` is not expanded"),
+        ("--store-file", "sqlite:%TEMP%/db", "no other placeholder"),
         ("--store-file", "sqlite:beside", "exists only beside this file"),
-        ("--cookie-file", "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----", "in PEM"),
+        ("--cookie-file", "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----", "cookie file"),
         ("--data-dir", "", "it is not a directory"),
     ] {
         fs::write(dir.path().join("etc/file"), text).unwrap();
@@ -120,14 +120,14 @@ fn placeholders_and_files_of_another_type_are_refused() {
 fn files_from_before_variables_work_with_a_warning() {
     let dir = directory(&[]);
     for (flag, text, words) in [
-        ("--config", "label = ['$SYS']", "line 1: label is taken as written: `$NAME` without braces"),
+        ("--config", "label = ['$SYS']", "line 1: label is taken as written: only `${NAME}`"),
         (
             "--config",
             "\nrecord = '${MISSING}/data'",
             "line 2: record is taken as written: the variable MISSING",
         ),
         ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
-        ("--config", "[hubs.'$(hostname)']", "line 1: a key is taken as written: `$(…)` is not expanded"),
+        ("--config", "[hubs.'$(hostname)']", "line 1: a key is taken as written: only `${NAME}`"),
         ("--config", "record = 'beside'", "exists only beside this file"),
         ("--children", "[[child]]\nid = '$SYS'\nkind = 'echo'", "line 2: id is taken as written"),
         ("--children", "[[child]]\nid = 'w-{n}'\nkind = 'echo'", "line 2: the id keeps its {n}: add a count"),
@@ -151,26 +151,29 @@ fn suspect_values_are_kept_with_a_warning() {
         "`record-mb`, which has no effect without `record`",
         "sets `forget_leavers`, which has no effect: remove it",
         "data_dir: a relative path starts at the working directory",
-        "the cookie file cookie is used as written, although a line looks like a placeholder",
     ] {
         assert!(status == 0 && log.contains(words) && !log.contains("0123456789abcdef"), "{log}");
     }
 
-    for (text, words) in [("# the cookie of the cluster\n", "it has a comment"), ("<!DOCTYPE html>", "a web page")] {
-        fs::write(dir.path().join("cookie"), format!("{text}hidden-0123456789abcdef")).unwrap();
-        let (status, log) = briefly(dir.path(), "--cookie-file cookie");
-        assert!(status == 0 && log.contains(words) && !log.contains("hidden"), "{log}");
-    }
+    fs::write(dir.path().join("cookie"), "# the cookie of the cluster\nhidden-0123456789abcdef").unwrap();
+    let (status, log) = briefly(dir.path(), "--cookie-file cookie");
+    assert!(status == 0 && log.contains("has a comment") && !log.contains("hidden"), "{log}");
 }
 
 #[test]
-fn an_unknown_level_or_kind_does_not_stop_a_node() {
+fn the_flag_refuses_an_unknown_level() {
+    let (status, log) = briefly(directory(&[]).path(), "--log quiet");
+    assert!(status == 2 && log.contains("no such level"), "{log}");
+}
+
+#[test]
+fn an_unknown_level_or_kind_in_a_file_does_not_stop_a_node() {
     let gateway = "listen = '127.0.0.1:0'\n[[token]]\nsecret = '${SECRET}'\nprincipal = 'a'\n\
                    allow = [{ kind = 'cart', id_prefix = '', verbs = ['call'] }]";
-    let dir = directory(&[("gateway", gateway)]);
+    let dir = directory(&[("gateway", gateway), ("terse", "log = 'warning'"), ("wordy", "log = 'verbose'")]);
     for (flags, words) in [
-        ("--log warning", "logs at `warn`"),
-        ("--log verbose", "logs at `info`"),
+        ("--config terse", "logs at `warn`"),
+        ("--config wordy", "logs at `info`"),
         ("--store sqlite:db --gateway gateway", "the only kind is `tally`"),
     ] {
         let (status, log) = briefly(dir.path(), flags);
@@ -228,13 +231,13 @@ fn a_key_on_one_line_is_named_and_not_printed() {
 
     let (status, log) = briefly(dir.path(), "--tls n1");
     assert!(
-        status == 2 && log.contains("node.key, which holds no private key in PEM (its lines are joined"),
+        status == 2 && log.contains("node.key, which holds no private key in PEM (it is cut off or damaged"),
         "{log}"
     );
 }
 
 #[test]
-fn a_compressed_backup_or_record_is_named() {
+fn a_compressed_backup_or_record_is_refused() {
     let dir = directory(&[]);
     let file = dir.path().join("file");
     let store = format!("sqlite:{}", dir.path().join("db").display());
@@ -242,9 +245,10 @@ fn a_compressed_backup_or_record_is_named() {
 
     let node = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
     node.ready();
-    for command in [&["durable", "restore", "file", "--admin", node.admin.as_str()][..], &["replay", "file"][..]] {
+    let restore = ["durable", "restore", "file", "--admin", node.admin.as_str()];
+    for (command, words) in [(&restore[..], "it is compressed"), (&["replay", "file"][..], "flight record")] {
         let output = run_with(command, |command| within(dir.path(), command));
         let error = String::from_utf8(output.stderr).unwrap();
-        assert!(output.status.code() == Some(2) && error.contains("compressed with gzip"), "{error}");
+        assert!(output.status.code() == Some(2) && error.contains(words), "{error}");
     }
 }

@@ -8,7 +8,6 @@ pub(crate) mod rare;
 
 pub(crate) mod backoff;
 pub mod causes;
-pub mod content;
 pub(crate) mod few;
 pub(crate) mod hash;
 pub mod log;

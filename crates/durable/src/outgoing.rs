@@ -24,6 +24,11 @@ impl Outgoing {
             let text = format!("the message has no JSON form ({error}): change its type or its values");
             DurableError::new(ErrorKind::Invalid, text).about(D::KIND, id)
         };
+        // The writer of JSON has no limit on nesting, and would overflow the stack.
+        if let Err(error) = process_hub_typed::__private::layer::encode_named(message, usize::MAX) {
+            return Err(unfit(serde::ser::Error::custom(error)));
+        }
+
         let json = serde_json::to_value(message).map_err(unfit)?;
         let _: D::Message = serde::Deserialize::deserialize(&json).map_err(unfit)?;
 

@@ -46,7 +46,8 @@ pub use crate::streams::observer::{Observer, Seen};
 pub use crate::streams::{MAX_EVENT, Position};
 pub use process_hub_codec::__private::fields;
 pub use process_hub_codec::__private::parameters::{Decoded, Parameter, Signature, Style};
-pub use process_hub_core::__private::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
+pub use process_hub_codec::__private::text;
+pub use process_hub_codec::encode_named;
 
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -54,6 +54,8 @@ async fn reservations_of_a_sold_out_item_stay_in_the_inbox_and_are_reported() {
     let send = format!("INSERT INTO process_hub_send VALUES {rows}");
     until("the inbox is open", async || database.execute_batch(&send).is_ok()).await;
 
+    #[allow(deprecated, reason = "the provider with post-quantum key exchange takes long to build")]
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let http = reqwest::Client::builder()
         .no_proxy()
         .tls_certs_only(Vec::new())

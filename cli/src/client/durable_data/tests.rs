@@ -23,7 +23,7 @@ fn a_bad_line_is_named() {
     let utf_16 = Vec::from_iter("a\n".encode_utf16().flat_map(u16::to_le_bytes));
     let long = vec![b'a'; 257];
     let lists: [(&[u8], u64, &str); 12] = [
-        (&utf_16, 1, "UTF-16"),
+        (&utf_16, 1, "not UTF-8"),
         (&long, 1, "at most 256 bytes"),
         (b"a\n\ncaf\xe9\n", 3, "it holds bytes that are not UTF-8"),
         (b"\"a\"\n\"b\\nc\"\n", 2, "control characters"),

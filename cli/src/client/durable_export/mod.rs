@@ -13,7 +13,7 @@ mod target;
 mod tests;
 
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -32,7 +32,6 @@ use crate::api::backup::{ExportRow, RetireBody, RetiredRow};
 use crate::api::durable::{KindsRow, RecordRow};
 use crate::args::HubArgs;
 use crate::failure::{Failure, Outcome};
-use crate::file_type::{self, Type};
 use crate::input;
 use crate::output::{is_closed, is_json, line, print_error, warn};
 
@@ -230,18 +229,10 @@ fn spool() -> Outcome<File> {
 /// Passes each record of the export from `path` to `take`, with its kind. Returns the last line of a single export.
 fn read(source: impl Read, path: &Path, mut take: impl FnMut(&str, RecordRow) -> Outcome) -> Outcome<Option<Ending>> {
     let name = input::display_name(path);
-    let mut source = BufReader::new(source);
-    let head = source
-        .fill_buf()
-        .map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
-    let other = file_type::describe_mismatch(Type::Backup, head);
     format::read(
         source,
         |kind, id, record| take(&kind, RecordRow { id, record }),
-        |number, problem, hint| {
-            let problem = other.filter(|_| number == 1).unwrap_or(&problem);
-            Failure::usage(format!("{name}, line {number}: {problem}")).hint(hint)
-        },
+        |number, problem, hint| Failure::usage(format!("{name}, line {number}: {problem}")).hint(hint),
     )
 }
 

@@ -609,18 +609,6 @@ fn parse_duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| format!("`{text}` is not a duration: write it as 10s, 500ms, 2m or 1h"))
 }
 
-/// Parses a duration in a flag or an environment variable: as in a setting, or a number of days.
-///
-/// # Errors
-/// A sentence that shows the accepted forms.
-pub fn parse_span(text: &str) -> Result<Duration, String> {
-    let span = match text.trim().strip_suffix('d') {
-        Some(days) => parse_duration(&format!("{days}h")).map(|span| span * 24),
-        None => parse_duration(text.trim()),
-    };
-    span.map_err(|_| format!("`{text}` is not a duration: write it as 500ms, 1.5s, 10m, 6h or 2d"))
-}
-
 /// Displays a duration in a form that `parse_duration` can parse.
 #[derive(PartialEq)]
 struct DurationText(Duration);

@@ -4,13 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use process_hub_typed::__private::layer::{DAMAGED_PEM, pem_certificates, pem_key};
+use process_hub_tls::pem;
 use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
-use tokio_rustls::rustls::pki_types::pem::PemObject;
-use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::version::{TLS12, TLS13};
-use tokio_rustls::rustls::{ServerConfig, crypto};
 
 use super::error::GatewayError;
 use super::limits::WarningThrottle;
@@ -26,13 +24,11 @@ fn acceptor(chain: &[u8], key: &[u8]) -> Result<TlsAcceptor, GatewayError> {
     };
     let no_chain = |cause: &str| unusable(&format!("there is no certificate, because {cause}"));
     let no_key = |cause: &str| unusable(&format!("there is no unencrypted private key, because {cause}"));
-    let chain = pem_certificates(chain).map_err(no_chain)?;
-    let key = pem_key(key).map_err(no_key)?;
-    let chain = CertificateDer::pem_slice_iter(chain.as_bytes()).collect::<Result<Vec<_>, _>>();
-    let chain = chain.ok().filter(|it| !it.is_empty()).ok_or_else(|| no_chain(DAMAGED_PEM))?;
-    let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| no_key(DAMAGED_PEM))?;
-    #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
-    let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let chain = pem::certificates(chain).map_err(no_chain)?;
+    let key = pem::private_key(key).map_err(no_key)?;
+
+    let provider = process_hub_tls::provider().map_err(|text| GatewayError(text.to_owned()))?;
+    let config = ServerConfig::builder_with_provider(provider);
     let config = config.with_protocol_versions(&[&TLS13, &TLS12]);
     let config = config.and_then(|config| config.with_no_client_auth().with_single_cert(chain, key));
     Ok(Arc::new(config.map_err(|error| unusable(&error))?).into())

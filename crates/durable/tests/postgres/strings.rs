@@ -58,7 +58,7 @@ only a standby | {pairs} port={standby} | | ok | it is a replica
 a standby is asked for | {pairs} port={standby} target_session_attrs=standby | | ok | `target_session_attrs` must be one of
 a wrong password at the pooler | {pairs} port={pooler} password=wrong | | no | cannot be used
 a revocation list | {url} | PGSSLCRL={dir}/none | ok | `sslcrl` comes from PGSSLCRL
-a key as the authority | {url}?sslrootcert={dir}/client.key&sslmode=verify-ca | | no | it is a private key
+a key as the authority | {url}?sslrootcert={dir}/client.key&sslmode=verify-ca | | no | it has no line `-----BEGIN CERTIFICATE-----`
 a small pool | {url} | PROCESS_HUB_POOL_MAX_CONNS=2 | ok | ok
 too small a pool | {url} | PROCESS_HUB_POOL_MAX_CONNS=1 | ok | `pool_max_conns` comes from PROCESS_HUB_POOL_MAX_CONNS
 a misspelt option | {url}?ssl_mode=require | | no | `ssl_mode` is not supported

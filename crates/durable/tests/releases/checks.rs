@@ -241,7 +241,7 @@ fn careless_changes_are_rejected_with_their_place() {
     let saved = format!("\u{feff}{}", message::<Step>().describe().unwrap().replace('\n', "\r\n"));
     assert_eq!(message::<Step>().check(&saved), Ok(()));
     let conflict = message::<Step>().check("{\n<<<<<<< HEAD\n").unwrap_err().to_string();
-    assert!(conflict.contains("merge conflict"), "{conflict}");
+    assert!(conflict.contains("line 2"), "{conflict}");
 }
 
 #[test]

@@ -11,13 +11,12 @@ use std::time::{Duration, SystemTime};
 use std::vec::Vec;
 use std::{format, vec};
 
-use process_hub_core::__private::content::{DAMAGED_PEM, pem_certificates, pem_key};
+use process_hub_tls::pem;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::TLS13;
@@ -108,6 +107,9 @@ pub enum TlsError {
         /// The identity that the certificate should name.
         identity: Identity,
     },
+    /// The built-in cryptography does not run on this processor, and the program has installed no provider for rustls.
+    #[error("{0}")]
+    Provider(&'static str),
 }
 
 process_hub_core::debug_as_sentence!(TlsError);
@@ -129,11 +131,7 @@ pub struct Configs {
 impl Configs {
     pub(super) fn load(files: &TlsFiles) -> Result<Self, TlsError> {
         let chain = certificates(&files.certificate)?;
-        let key = || {
-            let text = pem_key(&read(&files.key)?);
-            let key = text.and_then(|text| PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| DAMAGED_PEM));
-            key.map_err(|cause| pem_error(&files.key, "private key", cause))
-        };
+        let key = || pem::private_key(&read(&files.key)?).map_err(|cause| pem_error(&files.key, "private key", cause));
         let mut roots = RootCertStore::empty();
         for root in certificates(&files.authority)? {
             roots
@@ -141,8 +139,7 @@ impl Configs {
                 .map_err(|error| file_error(&files.authority, error.to_string()))?;
         }
         let roots = Arc::new(roots);
-        #[expect(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider = process_hub_tls::provider().map_err(TlsError::Provider)?;
         let bad = |error: Error| file_error(&files.certificate, error.to_string());
 
         let algorithms = provider.signature_verification_algorithms;
@@ -210,12 +207,7 @@ impl Configs {
 
 /// Reads all certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = pem_certificates(&read(path)?).map_err(|cause| pem_error(path, "certificate", cause))?;
-    let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
-    found
-        .ok()
-        .filter(|found| !found.is_empty())
-        .ok_or_else(|| pem_error(path, "certificate", DAMAGED_PEM))
+    pem::certificates(&read(path)?).map_err(|cause| pem_error(path, "certificate", cause))
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {

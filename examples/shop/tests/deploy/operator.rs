@@ -14,6 +14,8 @@ pub(super) type Outcome = Result<String, String>;
 
 /// It keeps no connections, which would belong to one test's runtime and to one incarnation of a node.
 static HTTP: LazyLock<reqwest::Client> = LazyLock::new(|| {
+    #[allow(deprecated, reason = "the provider with post-quantum key exchange takes long to build")]
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let builder = reqwest::Client::builder()
         .no_proxy()
         .tls_certs_only(Vec::new())

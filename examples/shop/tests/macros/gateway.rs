@@ -44,6 +44,8 @@ impl Room {
 }
 
 pub(super) async fn document(url: &str) -> Value {
+    #[allow(deprecated, reason = "the provider with post-quantum key exchange takes long to build")]
+    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
     let http = reqwest::Client::builder().no_proxy().build().unwrap();
     let answer = http.get(format!("{url}/openapi.json")).bearer_auth(TOKEN).send().await.unwrap();
     serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap()

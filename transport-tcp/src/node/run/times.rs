@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use process_hub_core::__private::leave::time_to_wait;
-use process_hub_core::__private::parse_span;
 
 use crate::StartError;
 
@@ -53,9 +52,15 @@ fn parse(name: &'static str, value: Option<OsString>) -> Result<Option<Duration>
     }
 
     let seconds = text.parse::<u32>().map(|seconds| Duration::from_secs(seconds.into()));
-    match seconds.or_else(|_| parse_span(text)) {
-        Ok(span) => Ok(Some(span)),
-        Err(problem) => Err(StartError::Variable { name, problem }),
+    let span = seconds.or_else(|_| humantime::parse_duration(text)).ok();
+
+    // A longer time would overflow the clock.
+    match span.filter(|span| span.as_secs() <= u32::MAX.into()) {
+        Some(span) => Ok(Some(span)),
+        None => {
+            let problem = format!("`{text}` is not a duration: write it as 500ms, 1.5s, 1m30s, 6h or 2d");
+            Err(StartError::Variable { name, problem })
+        }
     }
 }
 
@@ -79,6 +84,7 @@ mod tests {
         assert_eq!(BUILT.with_variables(|_| None).unwrap(), BUILT);
         assert_eq!(with("", " ").unwrap(), BUILT);
         assert_eq!(with("5", "2m\r\n").unwrap(), StopTimes { delay: 5 * SECOND, timeout: Some(120 * SECOND), ..BUILT });
+        assert_eq!(with("5min", "1m30s").unwrap(), StopTimes { delay: 300 * SECOND, ..BUILT });
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 use std::{env, fs};
 
-use process_hub_typed::__private::layer::foreign;
+use process_hub_typed::__private::layer::text;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslMode, SslNegotiation};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -142,16 +142,19 @@ fn at_home(path: &str) -> Option<PathBuf> {
 
 /// The text of a password file. As for psql, an unusable file is no error, since the server may need no password.
 fn passwords(path: &Path) -> String {
-    let problem = match fs::read(path) {
-        Ok(bytes) => match foreign(&bytes) {
-            Some(words) => words.to_owned(),
-            None => return String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned(),
-        },
-        Err(error) => error.to_string(),
-    };
+    let bytes = fs::read(path).unwrap_or_else(|error| {
+        crate::log::warn!(?path, problem = error.to_string(), "the store ignores its password file");
+        Vec::new()
+    });
 
-    crate::log::warn!(?path, problem, "the store ignores its password file");
-    String::new()
+    match text::decode(&bytes) {
+        Ok(text) => text.to_owned(),
+        // As for psql, the other lines still count.
+        Err(problem) => {
+            crate::log::warn!(?path, problem = problem.to_string(), "the store cannot read all of its password file");
+            String::from_utf8_lossy(&bytes).into_owned()
+        }
+    }
 }
 
 impl Settings {

@@ -3,12 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
-use process_hub_typed::__private::layer::{DAMAGED_PEM, pem_certificates, pem_key};
+use process_hub_tls::pem;
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use tokio_rustls::rustls::crypto::{self, WebPkiSupportedAlgorithms};
-use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -20,8 +19,8 @@ use x509_cert::Certificate;
 use x509_cert::der::oid::db::{rfc4519::COMMON_NAME, rfc5280::ID_CE_SUBJECT_ALT_NAME};
 use x509_cert::der::{Decode, Encode};
 
-use crate::store::StoreError;
 use crate::store::url::bad_url;
+use crate::store::{StoreError, StoreTrouble};
 
 static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
@@ -51,8 +50,8 @@ pub(super) struct Tls {
 impl Tls {
     /// Reads the files.
     pub(super) fn connector(&self) -> Result<MakeRustlsConnect, StoreError> {
-        #[allow(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
-        let provider = Arc::new(crypto::ring::default_provider());
+        let provider =
+            process_hub_tls::provider().map_err(|text| StoreError::new(StoreTrouble::Misconfigured, text))?;
         let (roots, listed) = match (self.check, &self.roots) {
             (Check::Nothing, _) => (Arc::new(RootCertStore::empty()), Vec::new()),
             (_, None) => (SYSTEM_ROOTS.clone(), Vec::new()),
@@ -85,14 +84,10 @@ impl Tls {
             Some((certificate, path)) => {
                 let unfit = |problem: &str| bad_url(format!("`sslkey` {path:?} {problem}"));
                 let bytes = std::fs::read(path).map_err(|error| unfit(&format!("cannot be read: {error}")))?;
-                let text = pem_key(&bytes);
-                let key = text
-                    .as_ref()
-                    .ok()
-                    .and_then(|text| PrivateKeyDer::from_pem_slice(text.as_bytes()).ok());
-                let key = key.or_else(|| PrivateKeyDer::try_from(bytes).ok());
+                let key = pem::private_key(&bytes);
+                let cause = key.as_ref().err().copied().unwrap_or("it is damaged, or of another algorithm");
+                let key = key.ok().or_else(|| PrivateKeyDer::try_from(bytes).ok());
                 let key = key.and_then(|key| provider.key_provider.load_private_key(key).ok());
-                let cause = text.err().unwrap_or("it is damaged, or of another algorithm");
                 let key = key.ok_or_else(|| unfit(&format!("has no RSA, ECDSA or Ed25519 key, because {cause}")))?;
                 // `with_client_auth_cert` would refuse a certificate of X.509 version 1, which servers accept.
                 let identity = CertifiedKey::new(certificates("sslcert", certificate)?, key);
@@ -109,10 +104,7 @@ impl Tls {
 fn certificates(option: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let bytes = std::fs::read(path).map_err(|error| bad_url(format!("`{option}` {path:?} cannot be read: {error}")))?;
     let none = |cause: &str| bad_url(format!("`{option}` {path:?} has no certificate in PEM, because {cause}"));
-    let text = pem_certificates(&bytes).map_err(none)?;
-    CertificateDer::pem_slice_iter(text.as_bytes())
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|_| none(DAMAGED_PEM))
+    pem::certificates(&bytes).map_err(none)
 }
 
 #[derive(Debug)]

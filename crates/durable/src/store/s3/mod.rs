@@ -9,6 +9,7 @@
 //!    succeed.
 
 mod bucket;
+mod connector;
 mod layout;
 mod settings;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use object_store::RetryConfig;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use object_store::path::Path;
-use tokio_rustls::rustls;
 
+use super::connector;
 use crate::store::url::{bad_url, decoded, unsupported};
 use crate::store::{StoreError, StoreTrouble};
 
@@ -53,10 +53,7 @@ pub(super) fn parse(url: &str) -> Result<(AmazonS3, String, String), StoreError>
     let name = format!("S3 at {place}");
     let builder = checked(builder)
         .map_err(|problem| StoreError::new(StoreTrouble::Misconfigured, format!("{name}: {problem}")))?;
-    // The HTTP client uses the process's default TLS crypto provider. Installing one fails if the program has already
-    // chosen a provider, which is then used.
-    #[allow(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let builder = connector::with_provider(builder)?;
     Ok((builder.build().map_err(bad_url)?, name, if prefix.is_empty() { prefix } else { prefix + "/" }))
 }
 

@@ -36,7 +36,10 @@ impl Change<'_> {
 
     /// The values that the last release has recorded, each with its [`Versions::index`](super::Versions::index).
     pub fn last_values(&self) -> impl Iterator<Item = (Vec<u8>, Option<&Value>)> {
-        self.last.values.iter().map(|(value, index)| (unhex(value), index.as_ref()))
+        self.last
+            .values
+            .iter()
+            .filter_map(|(value, index)| Some((unhex(value)?, index.as_ref())))
     }
 
     /// The problems that the shapes show in one direction. `erases` is whether the reader would store a value again

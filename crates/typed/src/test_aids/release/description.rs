@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER_PERMISSIVE;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -40,18 +41,11 @@ pub(super) struct Described {
 }
 
 pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .filter_map(|digit| char::from_digit(digit.into(), 16))
-        .collect()
+    HEXLOWER_PERMISSIVE.encode(bytes)
 }
 
-pub(super) fn unhex(text: &str) -> Vec<u8> {
-    (0..text.len())
-        .step_by(2)
-        .filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok())
-        .collect()
+pub(super) fn unhex(text: &str) -> Option<Vec<u8>> {
+    HEXLOWER_PERMISSIVE.decode(text.as_bytes()).ok()
 }
 
 impl Description {
@@ -59,11 +53,16 @@ impl Description {
         let invalid = |text| {
             Problems(vec![Problem::new("the description", format!("{text}: let the last release write it again"))])
         };
-        let parsed: Self = serde_json::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| {
-            invalid(crate::layer::foreign(text.as_bytes()).map_or_else(|| error.to_string(), str::to_owned))
-        })?;
+        let text = crate::layer::text::decode(text.as_bytes()).map_err(|error| invalid(error.to_string()))?;
+        let parsed: Self = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
         if parsed.format != FORMAT {
             return Err(invalid(format!("it has format {}, not {FORMAT}", parsed.format)));
+        }
+
+        for (place, part) in &parsed.parts {
+            if part.values.keys().any(|value| unhex(value).is_none()) {
+                return Err(invalid(format!("a value of {place} is not hexadecimal")));
+            }
         }
 
         Ok(parsed)

@@ -159,7 +159,7 @@ impl Comparison {
                 Some(argument) => self.shapes(&place, argument.shape, parameter.shape),
                 None if parameter.is_optional => {}
                 None => {
-                    let remedy = "only a last parameter that is an `Option` may be added or removed";
+                    let remedy = "only a last parameter that is an `Option` may be added or removed (with `default`, if it has `#[serde(with)]`)";
                     let text = format!("{reader} needs this parameter, which {writer} omits: {remedy}");
                     self.report(Fault::Changed, &place, text);
                 }
