@@ -1,7 +1,8 @@
 //! A link's queue for ordinary messages (the bulk lane): first in, first out, except that small calls and replies
 //! overtake other messages.
 //!
-//! A call never overtakes an earlier call to the same child, and no message overtakes a small call or reply.
+//! A call never overtakes an earlier call to the same child, nor the news of a restart. No message overtakes a small
+//! call or reply.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -10,7 +11,7 @@ use bytes::Bytes;
 
 use crate::driver::Packet;
 use crate::id::ChildId;
-use crate::wire::protocol::{HubMessage, Message};
+use crate::wire::protocol::{HubMessage, Message, RowState};
 
 /// The maximum size in bytes of a message that may overtake others.
 const MAX_EXPRESS_BYTES: usize = 8 << 10;
@@ -30,6 +31,8 @@ pub(super) struct BulkQueue {
     partly_sent: Option<(Bytes, usize)>,
     /// The position, among all pushed messages, of the last one that was put into `express`.
     last_express: Option<u64>,
+    /// The position of the last message that announces an instance which is still starting.
+    last_restart: u64,
     pushed: u64,
     bytes: usize,
 }
@@ -50,7 +53,8 @@ impl BulkQueue {
     pub(super) fn push(&mut self, message: Packet, weight: usize) {
         let overtakes = match (callee(&message), &message.0) {
             (Some(id), _) => {
-                let overtakes = weight <= MAX_EXPRESS_BYTES && !self.regular_calls.contains_key(id);
+                let follows_restart = self.regular.front().is_some_and(|first| first.position <= self.last_restart);
+                let overtakes = weight <= MAX_EXPRESS_BYTES && !follows_restart && !self.regular_calls.contains_key(id);
                 if !overtakes {
                     *self.regular_calls.entry(id.clone()).or_default() += 1;
                 }
@@ -65,6 +69,9 @@ impl BulkQueue {
         };
 
         self.pushed += 1;
+        if announces_restart(&message) {
+            self.last_restart = self.pushed;
+        }
         self.bytes += weight;
         self.last_express = overtakes.then_some(self.pushed).or(self.last_express);
         let queue = if overtakes { &mut self.express } else { &mut self.regular };
@@ -135,6 +142,12 @@ impl BulkQueue {
         self.partly_sent = (!is_last).then_some((whole, to));
         Some(Packet(Message::Part { offset, bytes, is_last }))
     }
+}
+
+/// The new instance may call its watcher, which must then know that the old instance has ended.
+fn announces_restart(Packet(message): &Packet) -> bool {
+    let Message::Hub { body: HubMessage::Batch { batch, .. }, .. } = message else { return false };
+    batch.rows.iter().any(|row| row.state == RowState::Starting)
 }
 
 /// The child that a message calls.
