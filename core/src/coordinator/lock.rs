@@ -18,7 +18,11 @@ impl Hub {
 
     /// Announces this node's recovery from a lock, and heeds that of the other members.
     pub(super) fn share_recovery(&mut self, step: &Step<'_>) {
-        self.placement.announce_recovery(&mut self.outbox, self.migrations.recovery());
+        let recovery = self.migrations.recovery();
+        let is_recovering = recovery.awaits_return || self.placement.has_peer_that_awaits_return(&self.site);
+        self.site.membership.postpone_shrinking(is_recovering);
+
+        self.placement.announce_recovery(&mut self.outbox, recovery);
         self.migrations
             .follow_outage_of_peers(step.now, &self.site, &self.placement, &mut self.work);
     }

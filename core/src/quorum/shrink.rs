@@ -27,6 +27,7 @@ pub(super) struct ShrinkPlan {
     pub(super) target_size: Option<u32>,
     /// The view's epoch and the quorum's epoch at this node's last shrinking step.
     last_step: Option<(u64, u32)>,
+    is_postponed: bool,
 }
 
 impl ShrinkPlan {
@@ -120,11 +121,17 @@ impl Quorum {
         self.memory.shrink_plan = shrinking;
     }
 
+    /// Lets the steps wait while members recover from a lock. In a new epoch, a state that was kept through the lock would
+    /// need the word of every former member, and so also that of a member which has left.
+    pub(crate) fn postpone_shrinking(&mut self, is_postponed: bool) {
+        self.memory.shrink_plan.is_postponed = is_postponed;
+    }
+
     /// Takes the next step in shrinking the cluster, if one is pending and this node is the view's first ready member.
     /// Returns whether it took one.
     pub(crate) fn shrink(&mut self, step: &mut Step<'_>, topology: &Topology) -> bool {
         let shrinking = &self.memory.shrink_plan;
-        if shrinking.names_to_drop.is_empty() && shrinking.target_size.is_none() {
+        if shrinking.is_postponed || shrinking.names_to_drop.is_empty() && shrinking.target_size.is_none() {
             return false;
         }
 
@@ -139,7 +146,7 @@ impl Quorum {
         self.prune_removals(topology);
         let memory = &self.memory;
         let size = self.size();
-        let ShrinkPlan { names_to_drop: dropped, target_size: goal, last_step } = &memory.shrink_plan;
+        let ShrinkPlan { names_to_drop: dropped, target_size: goal, last_step, .. } = &memory.shrink_plan;
         if dropped.is_empty() && goal.is_none() {
             return false;
         }

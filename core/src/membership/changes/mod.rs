@@ -115,6 +115,11 @@ impl Membership {
         &self.quorum
     }
 
+    /// See [`Quorum::postpone_shrinking`].
+    pub(crate) fn postpone_shrinking(&mut self, is_postponed: bool) {
+        self.quorum.postpone_shrinking(is_postponed);
+    }
+
     pub(crate) fn pause(&self) -> &Option<Pause> {
         &self.pause
     }
