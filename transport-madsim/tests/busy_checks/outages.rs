@@ -81,7 +81,11 @@ fn pauses(history: &History, report: &mut Report) {
 
             let mut idle_since = span.from;
             let mut longest = Duration::ZERO;
-            for (_, callback) in history.callbacks_of(child).filter(|(_, it)| it.span.overlaps(span)) {
+            for callback in history
+                .callbacks
+                .iter()
+                .filter(|it| it.span.overlaps(span) && is_awaited(history, child, it))
+            {
                 longest = longest.max(callback.span.from.saturating_sub(idle_since));
                 idle_since = idle_since.max(callback.span.to);
             }
@@ -93,6 +97,12 @@ fn pauses(history: &History, report: &mut Report) {
             });
         }
     }
+}
+
+/// Whether the child's move may wait for a callback. In a crowd, it waits for its turn behind other successors.
+fn is_awaited(history: &History, child: usize, callback: &Callback) -> bool {
+    let holds_place = history.is_paced && matches!(callback.occasion, Occasion::Start | Occasion::Accept);
+    holds_place || history.instances[callback.instance].child == child
 }
 
 /// While a kind fails on a node, the children that can stay elsewhere try that node one at a time, and with back-off.
