@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub_core::driver::{Input, Request};
+use process_hub_core::driver::Request;
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{ChildMapping, OnFailure, StartOptions, StopOptions, Target};
@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 
 use super::World;
 use super::heal::heal;
-use super::host::Arrival;
 use super::observe::MAX_EFFECT_DELAY;
 use crate::base::names::{child_id, counter_kind, node_name};
 use crate::base::{HostId, host_name};
@@ -496,11 +495,7 @@ impl Act {
             Act::Cancel { host, child } => world.cancel_get_or_start(host, &child_id(child)),
             Act::Burst { host, child, burst } => world.send_burst(host, child, burst),
             Act::Drain { host, .. } | Act::Operate { host, what: Operation::Undrain } => {
-                // A drain may prepare a leave, so the driver opens the leave's account.
-                if world.mail.setup.reports_work {
-                    let is_open = matches!(self, Act::Drain { .. });
-                    world.arrive(host, Arrival::Input(Input::Account { hub: world.hub_id().clone(), is_open }));
-                }
+                world.prepare_leave(host, matches!(self, Act::Drain { .. }));
                 self.send_request(world);
             }
             _ => self.send_request(world),

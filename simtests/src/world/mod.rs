@@ -363,6 +363,13 @@ impl World {
         self.arrive(host, Arrival::Input(Input::ServiceEnded { time_left }));
     }
 
+    /// A drain may prepare a leave, so the driver opens the leave's account, and closes it when the drain is taken back.
+    fn prepare_leave(&mut self, host: HostId, is_open: bool) {
+        if self.mail.setup.reports_work {
+            self.arrive(host, Arrival::Input(Input::Account { hub: self.hub_id().clone(), is_open }));
+        }
+    }
+
     /// The time of the next event.
     pub(crate) fn next_time(&self) -> Option<u64> {
         self.queue.next_time()

@@ -19,6 +19,7 @@ impl World {
     /// Undoes all drains, cordons, weights and pauses on these hosts, so that the strategy alone places children.
     pub(crate) fn undo_steering(&mut self, hosts: &[HostId]) {
         for host in hosts {
+            self.prepare_leave(*host, false);
             for act in [Steer::Undrain, Steer::Uncordon, Steer::Weight(1)] {
                 self.steer(*host, act);
             }
