@@ -190,51 +190,46 @@ fn the_stop_of_a_failed_successor_does_not_wait_for_the_frozen_predecessor() {
     });
 }
 
-/// Node 0 leaves, while node 1 has just fallen silent, and no successor can start on any node.
-async fn leave_beside_a_silent_member(cluster: &Cluster, timeout: Duration) {
+/// Starts `count` rooms that each have the count 7. Returns their names, each with its machine.
+async fn fill(cluster: &Cluster, count: usize) -> Vec<(String, usize)> {
     cluster.sleep(15 * SECOND).await;
-    let leaver = cluster.hub(0);
     let mut rooms = Vec::new();
-    for number in 0..400 * cluster.size() {
-        let room = leaver.get_or_start::<Room>(format!("room{number}"), ()).await.unwrap();
-        if leaver.child(room.id()).pid().unwrap().node == leaver.member().node {
-            room.call(7).await.unwrap();
-            rooms.push(room.id().clone());
-        }
-    }
+    for number in 0..count {
+        let name = format!("room{number}");
+        let room = cluster.hub(0).get_or_start::<Room>(name.as_str(), ()).await.unwrap();
+        room.call(7).await.unwrap();
 
-    let hang = if std::env::var("HANG").is_ok() { 60 * SECOND } else { Duration::ZERO };
-    set_trouble(cluster, Trouble { begin_serving_takes: hang, ..Trouble::default() });
+        let node = room.pid().unwrap().node;
+        rooms.push((name, (0..cluster.size()).find(|it| cluster.hub(*it).member().node == node).unwrap()));
+    }
+    rooms
+}
+
+async fn count_of(cluster: &Cluster, machine: usize, room: &str) -> u32 {
+    cluster.hub(machine).child_ref::<Room>(room).unwrap().call(0).await.unwrap()
+}
+
+/// Node 0 leaves, while node 1 has just fallen silent.
+async fn leave_beside_a_silent_member(cluster: &Cluster, timeout: Duration) {
+    let rooms = fill(cluster, 400 * cluster.size()).await;
     cluster.isolate(&[1]);
-    let began = madsim::time::Instant::now();
-    let left = leave_without_signals(&cluster.node(0), timeout).await;
-    println!("PROBE {timeout:?} {left:?} after {:?}", began.elapsed());
-    assert_eq!(left, Ok(()));
+    assert_eq!(leave_without_signals(&cluster.node(0), timeout).await, Ok(()));
 
     cluster.sleep(SECOND).await;
     cluster.kill(0);
     cluster.kill(1);
-    set_trouble(cluster, Trouble::default());
-    cluster.sleep(hang + 30 * SECOND).await;
-    for id in rooms {
-        assert_eq!(cluster.hub(2).child_ref::<Room>(id.as_str()).unwrap().call(0).await, Ok(7), "{id}");
+    cluster.sleep(30 * SECOND).await;
+    for (room, _) in rooms.iter().filter(|(_, machine)| *machine == 0) {
+        assert_eq!(count_of(cluster, 2, room).await, 7, "{room}");
     }
 }
 
 /// The manual names these timeouts.
 #[test]
 fn the_shortest_safe_timeout_outlasts_a_silent_member() {
-    let probe = std::env::var("PROBE").unwrap_or_default();
-    let (partition, seconds) = probe.split_once(' ').unwrap_or(("divergence", "15"));
-    let seconds: u32 = seconds.parse().unwrap();
-    let simulation = if partition == "divergence" {
-        simulation().nodes(3)
-    } else {
-        simulation()
-            .nodes(5)
-            .hub(|config| config.set("partition", "majority:5").unwrap())
-    };
-    simulation
-        .shrink_runs(0)
-        .run(move |cluster| async move { leave_beside_a_silent_member(&cluster, seconds * SECOND).await });
+    let majority = simulation().hub(|config| config.set("partition", "majority:5").unwrap());
+    for (simulation, timeout) in [(simulation().nodes(3), 5 * SECOND), (majority.nodes(5), 10 * SECOND)] {
+        let simulation = simulation.shrink_runs(0);
+        simulation.run(move |cluster| async move { leave_beside_a_silent_member(&cluster, timeout).await });
+    }
 }

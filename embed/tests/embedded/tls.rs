@@ -215,7 +215,7 @@ fn unusable_files_are_explained() {
     authority.write("b", &files);
     assert!(error().contains("is not for processhub://default/a"));
     fs::write(&files.key, b"\xff\xfe-\0").unwrap();
-    assert!(error().contains("save it as UTF-8"));
+    assert!(error().contains("in UTF-8"), "{}", error());
 }
 
 #[test]

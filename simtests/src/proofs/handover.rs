@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::config::Partition;
+use process_hub_core::driver::StateUse;
 use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::hashing::stable_hash;
 use process_hub_core::id::{ChildId, Member, Token};
-use process_hub_core::internals::{HandoverStep, HubMessage, StateUse};
+use process_hub_core::internals::{HandoverStep, HubMessage};
 
 use super::{CheckContext, Event};
 use crate::base::micros;

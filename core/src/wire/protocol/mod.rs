@@ -37,7 +37,6 @@ use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
 pub use crate::api::status::Attributes;
-pub use crate::driver::StateUse;
 pub use attached::{VersionedKey, VersionedMetadata, WireAttached, WireMetadata};
 pub use batch::{Batch, Prompt, Snapshot, WireAck};
 pub use call::{CallInquiry, CallReport, WireTrace};

@@ -473,14 +473,11 @@ async fn a_new_kind_starts_on_the_one_node_that_has_it() {
         assert_eq!(running(new), 12, "{swap:?}");
         assert!(hubs.iter().all(|(_, hub)| hub.readiness().is_ok()));
 
-        let left = n3.try_leave(Duration::from_secs(3)).await;
-        if swap == Migration::hot_swap().with_handover() {
-            // The others keep the states, although they lack the kind.
-            assert_eq!(left.unwrap(), 0);
-        } else {
-            let stayed = left.unwrap_err().to_string();
-            assert!(stayed.contains("node `n1` does not know the kind `counter`"), "{stayed}");
-        }
+        // The children wait for a node that has their kind.
+        assert_eq!(n3.try_leave(Duration::from_secs(3)).await.unwrap(), 0, "{swap:?}");
+        let n3 = node(&network, "n3", &["n1"]).await;
+        let back = n3.hub(config).child::<Counter>().start().await.unwrap();
+        until("the counters run again", || running(&back) == 12).await;
     }
 }
 

@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::Partition;
+use process_hub_core::driver::StateUse;
 use process_hub_core::driver::{ChildEvent, Effect, Input, Lane, Packet, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{Boot, Member, Pid, RequestId, Token};
 use process_hub_core::internals::{
-    Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Standing, StateUse, WireContext, WireDot, WireEntry,
-    WireLife, WireMemory, WireSeen, WireTerms,
+    Batch, HandoverStep, Hello, HubMessage, Known, Mark, Message, Standing, WireContext, WireDot, WireEntry, WireLife,
+    WireMemory, WireSeen, WireTerms,
 };
 use process_hub_core::registry::Lookup;
 use process_hub_core::spec::{ChildSpec, Role};
