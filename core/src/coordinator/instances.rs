@@ -143,7 +143,7 @@ impl Hub {
                 id: key.id.clone(),
                 sequence,
                 why,
-                deadline: self.site.config().stop_timeout,
+                deadline: self.migrations.time_to_stop(step.now, self.site.config(), sequence),
             });
         }
     }

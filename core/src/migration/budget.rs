@@ -1,7 +1,7 @@
 //! The limits on concurrent moves, and the children that wait for them.
 
 use crate::config::HubConfig;
-use crate::migration::sources::Tally;
+use crate::migration::sources::{Backlog, Tally};
 use crate::migration::wait_queue::WaitQueue;
 use crate::migration::{MAX_KEPT_BYTES, MAX_TOTAL_STATE_BYTES, MAX_UNSIZED_SNAPSHOTS, Migrations, MoveBudget, Taker};
 use crate::registry::Key;
@@ -9,8 +9,13 @@ use crate::site::Site;
 use crate::time::Time;
 use crate::wire::protocol::Act;
 
-/// How many snapshots a node that deposits its states requests at once while their usual size is unknown.
-const MAX_UNSIZED_DEPOSITS: usize = 256;
+/// How many snapshots a node that deposits its states requests at once. Those that take a while do not count, once their
+/// usual size is known.
+const MAX_DEPOSIT_SNAPSHOTS: usize = 256;
+
+/// How many states may await their deposit before the node takes no further snapshot. If the transfers are the bottleneck,
+/// more snapshots would only take processor time from them.
+const MAX_READY_DEPOSITS: usize = 4_096;
 
 impl Migrations {
     /// Queues a child until this budget has room for its move.
@@ -49,13 +54,16 @@ impl Migrations {
         len == 0 || asked < blind && bytes_held < bytes && len < most
     }
 
-    /// A node that deposits its states is limited by memory alone, once it knows their usual size.
+    /// A node that deposits its states waits for no callback, but only for its processor, its links and its memory.
     fn may_snapshot_for_deposit(&self) -> bool {
         let asked = self.sources.tally(false).pending_snapshots;
-        match self.usual_snapshot_size {
+        let has_memory = match self.usual_snapshot_size {
             Some(usual) => self.sources.kept_bytes().saturating_add(asked.saturating_mul(usual)) < MAX_KEPT_BYTES,
-            None => asked < MAX_UNSIZED_DEPOSITS,
-        }
+            None => asked < MAX_DEPOSIT_SNAPSHOTS,
+        };
+
+        let Backlog { prompt_snapshots, ready_states } = self.sources.backlog();
+        has_memory && prompt_snapshots < MAX_DEPOSIT_SNAPSHOTS && ready_states < MAX_READY_DEPOSITS
     }
 
     /// Whether one more copy may be ended so that another can start elsewhere.

@@ -7,6 +7,9 @@
 //! | a half | `Urgent` | no longer defer their moves, if they have handover |
 //! | two thirds | `Last` | end without their states, if they have neither a taker nor a keeper |
 
+use core::time::Duration;
+
+use crate::config::HubConfig;
 use crate::driver::StopReason;
 use crate::migration::{Migrations, RESEND_INTERVAL, RETRY_BACKOFF};
 use crate::registry::{Key, Row};
@@ -16,6 +19,9 @@ use crate::step::work::Work;
 use crate::time::{Time, earlier};
 use crate::wire::protocol::{Act, HubMessage, Phase, RowState};
 use crate::wire::version::DEPOSITS_SINCE;
+
+/// The time that a leave saves for the transfer of a state whose instance is slow to end.
+const LAST_TRANSFER: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum LeaveStage {
@@ -31,6 +37,7 @@ pub(super) struct Leave {
     stage: LeaveStage,
     /// When each later stage begins.
     schedule: [(LeaveStage, Time); 3],
+    ends_at: Time,
     /// Whether the leave has begun only because another node would take its children.
     is_guarded: bool,
     /// Whether the node has called for keepers, and still has one.
@@ -75,11 +82,13 @@ impl Migrations {
         let new = Leave {
             stage: LeaveStage::Paced,
             schedule,
+            ends_at: deadline,
             is_guarded: false,
             deposits: false,
             announce_at: None,
         };
         let leave = self.leave.get_or_insert(new);
+        leave.ends_at = leave.ends_at.min(deadline);
         for ((_, at), (_, sooner)) in leave.schedule.iter_mut().zip(schedule) {
             *at = sooner.min(*at);
         }
@@ -134,6 +143,17 @@ impl Migrations {
     /// Whether this leaving node ends all its copies at once, in order to deposit their states.
     pub(super) fn is_depositing(&self) -> bool {
         self.leave.as_ref().is_some_and(|leave| leave.deposits)
+    }
+
+    /// How long an instance may take to end. A state can leave only afterwards, so a callback that hangs must not use up
+    /// the leave's time.
+    pub(crate) fn time_to_stop(&self, now: Time, config: &HubConfig, sequence: u64) -> Duration {
+        let leave = self
+            .leave
+            .as_ref()
+            .filter(|leave| now < leave.ends_at && self.outlives_copy(sequence));
+        let Some(left) = leave.map(|leave| leave.ends_at.since(now)) else { return config.stop_timeout };
+        config.stop_timeout.min(left - LAST_TRANSFER.min(left / 2))
     }
 
     /// Whether this node's leave needs the child's state now, although the instance or a handler delays the move. A

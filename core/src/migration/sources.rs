@@ -15,6 +15,7 @@ pub(super) type Sources = Indexed<Source, SourceIndex>;
 pub(super) struct SourceIndex {
     due: BTreeSet<(Time, u64)>,
     tallies: Tallies,
+    backlog: Backlog,
     /// The sources whose states wait.
     waiting: BTreeSet<u64>,
 }
@@ -53,6 +54,34 @@ impl Tally {
     }
 }
 
+/// The sources that wait for this node's processor or links, and not for a callback.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Backlog {
+    /// The requested snapshots that the driver has not reported as pending.
+    pub(super) prompt_snapshots: usize,
+    /// The states that can be sent, or are being sent.
+    pub(super) ready_states: usize,
+}
+
+impl Backlog {
+    fn of(source: &Source) -> Self {
+        Self {
+            prompt_snapshots: usize::from(source.stage == Stage::Freezing && source.pending.is_none()),
+            ready_states: usize::from(matches!(source.stage, Stage::Frozen | Stage::Kept)),
+        }
+    }
+
+    fn add(&mut self, other: Self) {
+        self.prompt_snapshots += other.prompt_snapshots;
+        self.ready_states += other.ready_states;
+    }
+
+    fn subtract(&mut self, other: Self) {
+        self.prompt_snapshots -= other.prompt_snapshots;
+        self.ready_states -= other.ready_states;
+    }
+}
+
 fn is_ending(source: &Source) -> bool {
     matches!(source.stage, Stage::Freezing | Stage::Saving | Stage::Ending)
 }
@@ -66,6 +95,7 @@ impl Index<Source> for SourceIndex {
         if let Some(tally) = self.tallies.of(source) {
             tally.add(source);
         }
+        self.backlog.add(Backlog::of(source));
     }
 
     fn subtract(&mut self, sequence: u64, source: &Source) {
@@ -78,6 +108,7 @@ impl Index<Source> for SourceIndex {
         if let Some(tally) = self.tallies.of(source) {
             tally.subtract(source);
         }
+        self.backlog.subtract(Backlog::of(source));
     }
 }
 
@@ -119,6 +150,13 @@ impl Sources {
     pub(super) fn waiting_len(&self) -> usize {
         let (index, _) = self.index();
         index.waiting.len()
+    }
+
+    pub(super) fn backlog(&self) -> Backlog {
+        let (index, changing) = self.index();
+        let mut backlog = index.backlog;
+        backlog.add(changing.map(Backlog::of).unwrap_or_default());
+        backlog
     }
 
     fn current_tallies(&self) -> Tallies {

@@ -203,9 +203,11 @@ impl Taker {
         is_receiving || self.holds_slot_until.is_some()
     }
 
-    /// The size of the incoming state in bytes, until the copy has accepted or rejected it.
+    /// The size of a state in bytes while it is on its way from another node. A slow callback must not hold the room that
+    /// other stopped children wait for.
     pub(crate) fn incoming_bytes(&self) -> usize {
-        let under_way = |transfer: &&Transfer| !matches!(transfer.stage, TransferStage::Finished(_));
+        let under_way =
+            |transfer: &&Transfer| transfer.stage == TransferStage::Receiving && self.inherited_state.is_none();
         self.transfer.as_ref().filter(under_way).map_or(0, |transfer| transfer.len)
     }
 

@@ -173,11 +173,11 @@ fn only_merges_time_out_when_idle() {
         transfer.append_chunk(0, &Bytes::from_static(b"x"), at(100));
         assert_eq!(taker.deadline(), idle[1]);
 
-        for (stage, deadline, coming) in
-            [(TransferStage::Delivering(at(7)), Some(at(7)), 5), (TransferStage::Finished(Ok(())), None, 0)]
+        for (stage, deadline) in
+            [(TransferStage::Delivering(at(7)), Some(at(7))), (TransferStage::Finished(Ok(())), None)]
         {
             taker.transfer.as_mut().unwrap().stage = stage;
-            assert_eq!((taker.deadline(), taker.incoming_bytes()), (deadline, coming));
+            assert_eq!((taker.deadline(), taker.incoming_bytes()), (deadline, 0));
         }
     }
 }

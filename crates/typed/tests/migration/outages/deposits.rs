@@ -2,7 +2,7 @@
 
 use process_hub_typed::__private::leaving::leave_without_signals;
 use process_hub_typed::LeaveAccount;
-use process_hub_typed::core::config::Distribution;
+use process_hub_typed::core::config::{Distribution, Partition};
 use process_hub_typed::core::id::NodeId;
 use tokio::time::Instant;
 
@@ -370,4 +370,78 @@ async fn a_leaver_that_has_lost_its_members_does_not_count_as_the_last_node() {
     let (node, _) = cluster.nodes.remove("n1").unwrap();
     assert!(leave_without_signals(&node, TIMEOUT).await.is_err());
     assert_eq!(node.leave_account().unwrap().states(), 12);
+}
+
+/// The other three lock, and drop the leaver's name once they have their quorum again.
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_cut_off_as_a_leave_ends_keeps_its_states() {
+    for delay in 16..21 {
+        let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
+        let config = HubConfig { migration: cold(), partition, ..config() };
+        let mut cluster = Cluster::with(config, &["n1", "n2", "n3", "n4"], 32).await;
+        sleep(seconds(5)).await;
+
+        let network = cluster.network.clone();
+        tokio::spawn(async move {
+            sleep(Duration::from_millis(delay)).await;
+            network.isolate("n2");
+            sleep(seconds(9)).await;
+            network.stall(false);
+        });
+
+        cluster.stop("n4").await;
+        sleep(seconds(30)).await;
+        assert_eq!(cluster.lost_rooms().await, 0, "{delay}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_copy_that_hangs_as_it_resumes_leaves_time_for_its_state() {
+    let mut cluster = Cluster::crowded(&hot(), &["n1", "n2"]).await;
+    cluster.inject(fault(Begin, Fails).on("n1"));
+    cluster.inject(fault(Begin, Hangs).on("n2"));
+
+    assert_eq!(cluster.leave("n2", seconds(6)).await, 0);
+    cluster.assert_recovery().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_successors_hold_no_room_of_other_large_states() {
+    let mut cluster = Cluster::new(cold(), &["n1", "n2", "n3", "n4"], 80).await;
+    *cluster.world.ballast.lock().unwrap() = 1 << 20;
+    cluster.inject(fault(Accept, Takes(seconds(4))).on("n5"));
+
+    // Each of the four sends at least one state at once.
+    cluster.join("n5").await;
+    sleep(seconds(3)).await;
+    let accepting = cluster.take_diary(Accept, "n5").len();
+    assert!(accepting > 4, "{accepting}");
+    cluster.assert_recovery().await;
+}
+
+/// With all children stopped at once, a large node would spend its whole time on their callbacks.
+#[tokio::test(start_paused = true)]
+async fn snapshots_do_not_run_far_ahead_of_their_deposits() {
+    let network = Network::slow(Duration::from_millis(1));
+    let config = HubConfig { migration: cold(), ..config() };
+    let mut cluster = Cluster { network, config, world: Arc::default(), nodes: BTreeMap::new(), rooms: 6_000 };
+    cluster.join("n1").await.ready().await.unwrap();
+    cluster.start::<true>(0..cluster.rooms).await;
+    cluster.hub("n1").operator().pause().await.unwrap();
+    cluster.join("n2").await.operator().cordon().await.unwrap();
+    sleep(seconds(5)).await;
+
+    let (network, world) = (cluster.network.clone(), cluster.world.clone());
+    let stopped_early = tokio::spawn(async move {
+        sleep(Duration::from_millis(5)).await;
+        network.stall(true);
+        sleep(seconds(1)).await;
+        network.stall(false);
+        let diary = world.diary.lock().unwrap();
+        diary.iter().filter(|(callback, ..)| *callback == Stop).count()
+    });
+
+    cluster.stop("n1").await;
+    let stopped_early = stopped_early.await.unwrap();
+    assert!((4_096..5_000).contains(&stopped_early), "{stopped_early}");
 }
