@@ -233,3 +233,31 @@ fn the_shortest_safe_timeout_outlasts_a_silent_member() {
         simulation.run(move |cluster| async move { leave_beside_a_silent_member(&cluster, timeout).await });
     }
 }
+
+/// The three that stay lock, and drop the leaver's name as soon as they have their quorum again.
+#[test]
+fn a_cut_just_after_a_leave_costs_no_state_under_a_majority() {
+    let majority = simulation().hub(|config| config.set("partition", "majority:3").unwrap());
+    // The first member must shrink the cluster before its reports arrive, which needs an unlucky order of packets.
+    majority.nodes(4).seeds(12..16).shrink_runs(0).run(|cluster| async move {
+        let rooms = fill(&cluster, 32).await;
+        let leaver = cluster.node(3);
+        let leave = async {
+            assert_eq!(leave_without_signals(&leaver, 15 * SECOND).await, Ok(()));
+            cluster.sleep(SECOND / 10).await;
+            cluster.kill(3);
+        };
+        let cut = async {
+            cluster.sleep(Duration::from_millis(170)).await;
+            cluster.isolate(&[1]);
+            cluster.sleep(12 * SECOND).await;
+            cluster.rejoin(&[1]);
+        };
+        futures_util::future::join(leave, cut).await;
+
+        cluster.sleep(40 * SECOND).await;
+        for (room, _) in rooms {
+            assert_eq!(count_of(&cluster, 2, &room).await, 7, "{room}");
+        }
+    });
+}

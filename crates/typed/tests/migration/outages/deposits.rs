@@ -372,7 +372,7 @@ async fn a_leaver_that_has_lost_its_members_does_not_count_as_the_last_node() {
     assert_eq!(node.leave_account().unwrap().states(), 12);
 }
 
-/// The other three lock, and drop the leaver's name once they have their quorum again.
+/// The leave can end as soon as the member is back. But the member needs the leaver's word that nothing has run meanwhile.
 #[tokio::test(start_paused = true)]
 async fn a_member_that_is_cut_off_as_a_leave_ends_keeps_its_states() {
     for delay in 16..21 {
@@ -433,12 +433,23 @@ async fn snapshots_do_not_run_far_ahead_of_their_deposits() {
 
     let (network, world) = (cluster.network.clone(), cluster.world.clone());
     let stopped_early = tokio::spawn(async move {
-        sleep(Duration::from_millis(5)).await;
+        let stopped = || {
+            world
+                .diary
+                .lock()
+                .unwrap()
+                .iter()
+                .filter(|(callback, ..)| *callback == Stop)
+                .count()
+        };
+        while stopped() == 0 {
+            sleep(Duration::from_millis(1)).await;
+        }
+
         network.stall(true);
         sleep(seconds(1)).await;
         network.stall(false);
-        let diary = world.diary.lock().unwrap();
-        diary.iter().filter(|(callback, ..)| *callback == Stop).count()
+        stopped()
     });
 
     cluster.stop("n1").await;
