@@ -150,7 +150,7 @@ fn the_last_host_leaves_once_another_node_can_take_its_children() {
     meet(&[&n1, &n2]);
 
     n1.signal(Signal::TERM);
-    logs_error(&n1, &["not leaving", "50 children of hub `demo` would end", "a second signal"]);
+    n1.logs(&["WARN", "not leaving yet", "n2 has weight 0", "a second signal", "children=50"]);
     assert!(n1.runs());
     assert_eq!((children(&n1), add(&n1, "c7", 2)), (json!(50), 2));
     let (status, printed) = client(&n1, &["leave-hub", "n1"]);
@@ -224,7 +224,7 @@ fn a_node_that_refuses_to_leave_goes_last() {
     let n2 = Node::start("n2", &["--join", &n1.listen, "--weight", "0"]);
     meet(&[&n1, &n2]);
     n1.signal(Signal::TERM);
-    logs_error(&n1, &["not leaving"]);
+    n1.logs(&["not leaving"]);
     n2.signal(Signal::TERM);
     assert!(n2.ended().0.success());
 

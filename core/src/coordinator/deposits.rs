@@ -33,6 +33,11 @@ impl Hub {
         }
     }
 
+    /// Whether the children have states to hand over, and a member that stays would keep those.
+    pub(crate) fn has_keeper(&self) -> bool {
+        self.site.config().migration.hands_over() && self.site.has_keeper()
+    }
+
     /// How many of this node's states each member has confirmed as deposits.
     pub(crate) fn keepers(&self) -> &BTreeMap<NodeId, u64> {
         self.migrations.keepers()

@@ -110,8 +110,10 @@ impl Node {
     #[must_use]
     pub(crate) fn leave_situation(&self, hub: Option<&HubId>) -> Situation {
         let hubs = || self.hubs().filter(|it| hub.is_none_or(|id| *id == it.config().id));
+        let last_copies = Vec::from_iter(hubs().filter_map(|hub| self.last_copies(&hub.config().id)));
         Situation {
-            last_copies: hubs().filter_map(|hub| self.last_copies(&hub.config().id)).collect(),
+            has_keepers: last_copies.iter().all(|last| self.hub(&last.hub).is_some_and(Hub::has_keeper)),
+            last_copies,
             needed_by: hubs().filter_map(Hub::needed_for_quorum).map(|needed| needed.hub).collect(),
             has_lasting_takers: hubs().next().is_some() && hubs().all(Hub::has_lasting_taker),
             has_begun: hubs().all(|hub| hub.readiness() == Err(NotReady::Leaving)),

@@ -105,11 +105,17 @@ impl fmt::Display for LastCopies {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let children = if self.children == 1 { "child" } else { "children" };
         write!(f, "{} {children} of hub `{}` would end with this node", self.children, self.hub)?;
-        for (at, (node, why)) in self.others.iter().enumerate() {
-            let begin = if at == 0 { ", since no other takes them: " } else { "; " };
-            write!(f, "{begin}{node} {why}")?;
+        if !self.others.is_empty() {
+            write!(f, ", since no other takes them: {}", self.obstacles())?;
         }
 
         Ok(())
+    }
+}
+
+impl LastCopies {
+    /// Why each other node takes no child.
+    pub(crate) fn obstacles(&self) -> alloc::string::String {
+        Vec::from_iter(self.others.iter().map(|(node, why)| alloc::format!("{node} {why}"))).join("; ")
     }
 }

@@ -101,6 +101,8 @@ pub struct Exit {
     is_forced: bool,
     has_delayed: bool,
     has_logged_obstacle: bool,
+    /// From the last look.
+    has_keepers: bool,
     ended_quorums: Vec<HubId>,
 }
 
@@ -144,6 +146,7 @@ impl Exit {
             is_forced,
             has_delayed: false,
             has_logged_obstacle: false,
+            has_keepers: false,
             ended_quorums: Vec::new(),
         };
         (exit, action)
@@ -207,6 +210,7 @@ impl Exit {
     }
 
     fn looked(&mut self, now: Time, situation: Situation) -> Action {
+        self.has_keepers = situation.has_keepers && !situation.has_taker();
         match self.stage {
             Stage::Signalled(name) => self.hurry(now, name, situation),
             Stage::Forcing => self.force(now, situation.needed_by, false),
@@ -267,9 +271,11 @@ impl Exit {
         }
     }
 
-    /// Tries again soon, or forces the leave once only the children's time remains.
+    /// Tries again soon, or forces the leave once only the children's time remains. Deposits get two thirds of the
+    /// timeout, as in any other leave.
     fn await_taker(&mut self, now: Time, last: &[LastCopies]) -> Action {
-        let time_to_wait = self.remaining(now).saturating_sub(time_to_move(self.terms.timeout));
+        let thirds = if self.has_keepers { 2 } else { 1 };
+        let time_to_wait = self.remaining(now).saturating_sub(thirds * time_to_move(self.terms.timeout));
         if time_to_wait.is_zero() {
             self.log_obstacle_once(last);
             self.note_timeout();
@@ -343,6 +349,16 @@ impl Exit {
 
         let timeout_name = self.terms.timeout_name;
         for last in all {
+            if self.has_keepers {
+                crate::util::log::warn!(
+                    hub = %last.hub, children = last.children,
+                    "not leaving yet, since no other node takes the children: {}. They serve here for a third of \
+                     {timeout_name}, or until a second signal. Then other nodes keep their states until a node can run them",
+                    last.obstacles()
+                );
+                continue;
+            }
+
             crate::util::log::error!(
                 hub = %last.hub, children = last.children,
                 "not leaving: {last}. The node keeps running for two thirds of {timeout_name}. Give the other nodes the \

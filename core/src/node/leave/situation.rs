@@ -10,6 +10,8 @@ use crate::membership::peers::takeover::LastCopies;
 pub struct Situation {
     /// The children that no other node would take.
     pub last_copies: Vec<LastCopies>,
+    /// Whether members that stay would keep the states of all those children.
+    pub has_keepers: bool,
     /// The hubs whose quorums need the node.
     pub needed_by: Vec<HubId>,
     /// Whether each of those hubs has a ready member that takes children, and is not known to stop too.

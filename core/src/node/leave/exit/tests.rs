@@ -86,6 +86,21 @@ fn the_delay_and_running_work_add_to_the_timeout() {
     ]);
 }
 
+/// Docker kills a process after ten seconds.
+#[test]
+fn states_that_have_a_keeper_wait_for_a_taker_during_a_third_of_the_timeout() {
+    let kept = || Event::Looked(Situation { last_copies: last_copies(), has_keepers: true, ..Situation::default() });
+    check(vec![
+        (4, kept(), try_leave(11)),
+        (4, children_refuse(), Action::Undo),
+        (4, Event::Done, Action::Sleep(SECOND)),
+        (5, Event::Done, Action::Look),
+        (5, kept(), try_leave(10)),
+        (5, children_refuse(), Action::Look),
+        (5, kept(), Action::Force { deadline: 10 * SECOND, hurries: false }),
+    ]);
+}
+
 #[test]
 fn a_node_that_is_not_polled_skips_the_delay() {
     check(vec![(0, usual(), Action::Announce), (0, Event::Announced { is_polled: false }, Action::FinishWork)]);

@@ -29,9 +29,10 @@ pub trait Probed: Send + Sync + 'static {
 /// this for you. Call it yourself only if your program must start its node with `start`.
 ///
 /// The node moves its children to other nodes. While a quorum needs the node, or no other node can take its children,
-/// it keeps serving, for up to two thirds of the timeout. After that time, or at a second signal, it leaves anyway, and
-/// its children run their `stop` callback. A signal that arrives while children are moving ends the leave at once, and
-/// the leave fails if that loses anything. Signals within a second count as one. This function never ends the process.
+/// it keeps serving, for up to two thirds of the timeout, or one third if it can deposit its states. After that time, or
+/// at a second signal, it leaves anyway, and its children run their `stop` callback. A signal that arrives while
+/// children are moving ends the leave at once, and the leave fails if that loses anything. Signals within a second count
+/// as one. This function never ends the process.
 ///
 /// The running activities of durable children finish first, each within its `TIMEOUT`. A second
 /// signal interrupts them, and forces the leave.
