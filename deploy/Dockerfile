@@ -6,7 +6,7 @@
 #
 #   docker run --stop-timeout 70 process-hub:0.1.0 node --name n1 --leave-timeout 60
 
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \

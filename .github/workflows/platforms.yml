@@ -22,7 +22,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     env:
-      RUSTUP_TOOLCHAIN: '1.95'
+      RUSTUP_TOOLCHAIN: '1.100'
     steps:
       - uses: actions/checkout@v7
         with:

@@ -16,7 +16,7 @@ jobs:
     name: ${{ inputs.command }}
     runs-on: ubuntu-24.04
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests make network namespaces, and need an init that reaps orphans.
       options: --privileged --init
     steps:

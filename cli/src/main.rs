@@ -43,6 +43,10 @@ use process_hub_admin::__private::{api, exact, size};
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+// Only tests use this optional dependency.
+#[cfg(feature = "linearizability-tests")]
+use porcupine_rs as _;
+
 fn main() -> ExitCode {
     if let Some(status) = programs::act_as_helper() {
         return status;

@@ -29,7 +29,7 @@ fn play(script: &[u8]) -> [Side; 6] {
         Side::new("n4", "another", true, 6),
     ];
 
-    for act in script.chunks_exact(3) {
+    for act in script.as_chunks::<3>().0 {
         let sent = forge(&sides, act);
         let to = usize::from(act[0] >> 4) % sides.len();
         sides[to].receive(sent);

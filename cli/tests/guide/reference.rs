@@ -193,7 +193,9 @@ fn named_metrics(code: &str, prefix: &str) -> Vec<(usize, [String; 3])> {
         if is_name(pieces[0]) {
             let later = || {
                 pieces[1..]
-                    .chunks_exact(2)
+                    .as_chunks::<2>()
+                    .0
+                    .iter()
                     .take_while(|pair| !pair[0].contains(')'))
                     .map(|pair| pair[1])
             };

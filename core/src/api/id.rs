@@ -164,19 +164,27 @@ fn check(noun: &'static str, limit: usize, text: &str) -> Result<(), IdError> {
 name!(
     /// The name of a node. It stays the same across restarts, while a [`Boot`] identifies one incarnation (run) of the
     /// node.
-    NodeId, "node name", 128
+    NodeId,
+    "node name",
+    128
 );
 name!(
     /// The name of a hub: one group of nodes and the children they share.
-    HubId, "hub name", 128
+    HubId,
+    "hub name",
+    128
 );
 name!(
     /// The name of a child, unique within its hub.
-    ChildId, "child id", 256
+    ChildId,
+    "child id",
+    256
 );
 name!(
     /// The name under which a program registers a type of child.
-    Kind, "kind", 128
+    Kind,
+    "kind",
+    128
 );
 
 /// The number of one incarnation (run) of a node. A later incarnation of the same node has a higher number.

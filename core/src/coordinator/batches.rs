@@ -151,7 +151,7 @@ impl Hub {
 
         for stop in &batch.stops {
             let key = Key::new(&stop.id);
-            let dots: SmallVec<[Dot; 1]> = stop.dots.iter().filter_map(|dot| resolve(&origins, *dot)).collect();
+            let dots: SmallVec<Dot, 1> = stop.dots.iter().filter_map(|dot| resolve(&origins, *dot)).collect();
             self.undeclare(step, &key, &dots);
         }
 

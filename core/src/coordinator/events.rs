@@ -234,7 +234,7 @@ impl Hub {
             // Also remove the concurrent starts that lost to this one, or the child would run again for callers that
             // got `Superseded`.
             let starts = self.site.registry.record(&key).map_or(&[][..], |record| record.starts()).iter();
-            let dots: SmallVec<[Dot; 1]> = starts.map(|start| start.dot).skip_while(|dot| *dot != row.dot()).collect();
+            let dots: SmallVec<Dot, 1> = starts.map(|start| start.dot).skip_while(|dot| *dot != row.dot()).collect();
             self.retract_starts(step, &key, &dots);
         }
     }

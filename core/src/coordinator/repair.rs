@@ -177,7 +177,7 @@ impl Hub {
 
         // All starts of a child go together, so that none of them becomes the winner in between.
         for starts in removed.chunk_by(|one, next| one.0 == next.0) {
-            let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
+            let dots: SmallVec<Dot, 1> = starts.iter().map(|(_, dot)| *dot).collect();
             self.undeclare(step, &starts[0].0, &dots);
         }
 

@@ -169,7 +169,7 @@ impl Hub {
 
     pub(super) fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
         let Some(peer) = self.site.peers.get(from) else { return };
-        let hosts: SmallVec<[HostIx; 2]> = peer.channel.inbound().all_hosts().collect();
+        let hosts: SmallVec<HostIx, 2> = peer.channel.inbound().all_hosts().collect();
         let member = peer.member.clone();
         for host in hosts {
             if let Some(row) = self.site.registry.take_row(key, host, sequence) {

@@ -166,7 +166,7 @@ impl<'a> PointCursor<'a> {
     }
 
     /// The first `most` distinct nodes from the current point on, wrapping around at the end of the ring.
-    fn first_owners(&self, most: usize) -> SmallVec<[usize; MAX_COMPARED_OWNERS]> {
+    fn first_owners(&self, most: usize) -> SmallVec<usize, MAX_COMPARED_OWNERS> {
         let mut nodes = SmallVec::new();
         let (before, after) = self.points.split_at(self.at);
         for index in after.iter().chain(before).map(|point| node_index_of(*point)) {

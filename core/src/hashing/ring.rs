@@ -217,7 +217,7 @@ impl Ring {
         let words = self.nodes.len().div_ceil(64);
         // Without this bound, asking for more owners than exist would walk the whole ring.
         let left = k.min(self.weighted_node_count);
-        Owners { ring: self, hash, at: None, left, seen: SmallVec::from_elem(0, words) }
+        Owners { ring: self, hash, at: None, left, seen: core::iter::repeat_n(0, words).collect() }
     }
 
     /// The ranges of hashes that belong to a node, both ends included, ascending.
@@ -406,7 +406,7 @@ pub struct Owners<'a> {
     /// Where the walk along the table continues.
     at: Option<usize>,
     left: usize,
-    seen: SmallVec<[u64; 16]>,
+    seen: SmallVec<u64, 16>,
 }
 
 impl<'a> Iterator for Owners<'a> {

@@ -16,7 +16,7 @@ use crate::wire::protocol::RowState::{self, Kept, Running, Standby, Starting, St
 use crate::wire::protocol::{Act, Stamp};
 
 /// A short list, typically with one element for each copy of a child.
-pub(super) type ShortList<T> = SmallVec<[T; 3]>;
+pub(super) type ShortList<T> = SmallVec<T, 3>;
 
 /// A member's claim of a child: it has an instance, is about to, or keeps the state of one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -46,7 +46,7 @@ struct GrantPeer {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Grants {
-    pending: BTreeMap<Key, SmallVec<[PendingGrant; 1]>>,
+    pending: BTreeMap<Key, SmallVec<PendingGrant, 1>>,
     received: BTreeMap<Key, ReceivedGrant>,
     peers: SmallMap<NodeId, GrantPeer>,
     /// Local children that must move in this view, but for which the home has not sent the grant yet.

@@ -294,7 +294,7 @@ impl Registry {
     }
 
     /// Translates the incarnations that a message lists, and that its start ids refer to, into indices.
-    pub(crate) fn intern_origins(&mut self, members: &[Member]) -> SmallVec<[Option<u16>; 4]> {
+    pub(crate) fn intern_origins(&mut self, members: &[Member]) -> SmallVec<Option<u16>, 4> {
         members.iter().map(|member| self.intern_origin(member)).collect()
     }
 }

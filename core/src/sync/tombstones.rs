@@ -40,7 +40,7 @@ impl Tombstones {
     /// The removed starts of a child that some node may still run. They are broadcast with a new start: a node that
     /// missed their stop would treat the new start as concurrent, and remove it when the old instance finishes. They
     /// are found in the rows and, for a job that left no row here, in the tombstones.
-    pub(crate) fn recently_removed(&self, registry: &Registry, key: &Key) -> SmallVec<[Dot; 1]> {
+    pub(crate) fn recently_removed(&self, registry: &Registry, key: &Key) -> SmallVec<Dot, 1> {
         let record = registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
         let jobs = self.of(key).rev().take(MAX_TOMBSTONES_PER_START);

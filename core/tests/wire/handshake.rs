@@ -369,8 +369,8 @@ fn a_handshake_is_bound_to_its_channel() {
 fn any_flipped_bit_fails_handshake() {
     let mut honest = Pair::new(config("n1"), config("n2"));
     honest.run().0.unwrap();
-    for turn in 0..4 {
-        for at in 0..honest.sent[turn].len() * 8 {
+    for (turn, message) in honest.sent[..4].iter().enumerate() {
+        for at in 0..message.len() * 8 {
             let flip = |now: usize, mut sent: Vec<u8>| {
                 if now == turn {
                     sent[at / 8] ^= 1 << (at % 8);
@@ -389,8 +389,8 @@ fn any_flipped_bit_fails_handshake() {
 fn any_truncated_message_fails_handshake() {
     let mut honest = Pair::new(config("n1"), config("n2"));
     honest.run().0.unwrap();
-    for turn in 0..4 {
-        for len in 0..honest.sent[turn].len() {
+    for (turn, message) in honest.sent[..4].iter().enumerate() {
+        for len in 0..message.len() {
             let cut = |now: usize, mut sent: Vec<u8>| {
                 if now == turn {
                     sent.truncate(len);
@@ -425,7 +425,7 @@ fn secrets_are_not_shown() {
     let shown = format!("{:?} {config:?} {machine:?}", cookie(SECRET));
     assert!(shown.starts_with("Cookie(redacted)") && shown.contains("Key(redacted)"));
     assert!(!shown.contains(SECRET) && !shown.contains(&format!("{:?}", SECRET.as_bytes())));
-    let key = [b'C', b'o', b'o'];
+    let key = *b"Coo";
     assert!(!shown.contains(&format!("{key:?}")));
 }
 

@@ -47,7 +47,7 @@ pub(super) fn draw_setup(point: &Point, random: &mut Random) -> MailSetup {
 pub(crate) fn bursts_before(next: &Decision, nth: usize, world: &World) -> Option<Vec<Decision>> {
     let most = world.mail.setup.burst;
     let has_budget = most > 0 && sent_messages(world) < MESSAGE_BUDGET;
-    bursts(next, nth, world, Some(most).filter(|_| has_budget && world.admits_act(&next.act))?)
+    bursts(next, nth, world, (has_budget && world.admits_act(&next.act)).then_some(most)?)
 }
 
 fn sent_messages(world: &World) -> u64 {

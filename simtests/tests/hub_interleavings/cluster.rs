@@ -119,8 +119,8 @@ impl Cluster {
 
         let mut cluster = Self { children: named.collect(), initial: state.clone(), scenario };
         let mut state = state;
-        for at in 0..cluster.scenario.up {
-            state.nodes[at] = Some(cluster.boot(at, Boot(1), at == 0));
+        for (at, node) in state.nodes[..cluster.scenario.up].iter_mut().enumerate() {
+            *node = Some(cluster.boot(at, Boot(1), at == 0));
         }
 
         for (a, b) in pairs() {
@@ -266,8 +266,8 @@ impl Cluster {
             }
         }
 
-        for at in 0..NODES {
-            if left.restarts > 0 && state.nodes[at].is_none() {
+        for (at, node) in state.nodes.iter().enumerate() {
+            if left.restarts > 0 && node.is_none() {
                 actions.push(Action::Boot { at });
             }
         }

@@ -191,8 +191,8 @@ impl Cluster {
     pub(crate) fn crash(&mut self, at: usize) {
         self.nodes[at] = Node { lease: self.nodes[at].lease, ..Node::down(at) };
         self.truth.forget(at);
-        for from in 0..NODES {
-            self.wires[from][at].clear();
+        for wires in &mut self.wires {
+            wires[at].clear();
         }
     }
 

@@ -120,8 +120,8 @@ fn parse_hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     }
 
     let mut bytes = [0; N];
-    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+    for (byte, &[high, low]) in bytes.iter_mut().zip(text.as_bytes().as_chunks().0) {
+        *byte = digit(high)? << 4 | digit(low)?;
     }
 
     Some(bytes)

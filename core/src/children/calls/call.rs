@@ -46,7 +46,7 @@ pub(super) struct Call {
     pub(super) is_hurried: bool,
     pub(super) deadline: Time,
     /// The copies that the message was sent to, oldest first, with at most one copy and one offer for each member.
-    sent_to: SmallVec<[Destination; 1]>,
+    sent_to: SmallVec<Destination, 1>,
     /// Whether the message has gone to another node under its present number.
     pub(super) is_remote: bool,
 }

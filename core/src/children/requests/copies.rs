@@ -1,6 +1,6 @@
 //! Resolves an awaited start: once each of its copies is up or has failed, or when it is superseded or removed.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use crate::children::requests::{Outcome, Requests};
 use crate::id::{NodeId, Pid};
@@ -108,7 +108,7 @@ impl Requests {
 
     /// Resolves a start as successful with this one copy.
     pub(crate) fn resolve_with_copy(&mut self, site: &Site, row: &Row) {
-        self.resolve_start(site, row.dot(), || Outcome::Started(smallvec![site.registry.pid(row)]));
+        self.resolve_start(site, row.dot(), || Outcome::Started([site.registry.pid(row)].into()));
     }
 
     /// Resolves a start once each owner's copy is up or has failed. Returns true if none is up.
@@ -130,7 +130,7 @@ impl Requests {
 
     /// The running copies of a start, in owner order. `None` while an owner's copy is still pending, or if no copy has
     /// either come up or failed.
-    fn copies_up(&self, site: &Site, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<[Pid; 1]>> {
+    fn copies_up(&self, site: &Site, record: &Record, key: &Key, dot: Dot) -> Option<SmallVec<Pid, 1>> {
         if record.winner()?.dot != dot {
             return None;
         }
@@ -141,7 +141,7 @@ impl Requests {
 
         if site.is_paused() {
             // While rebalancing is paused, a new owner starts no copy if enough copies already run.
-            let up: SmallVec<[Pid; 1]> = record.rows().iter().filter(is_up).map(|row| site.registry.pid(row)).collect();
+            let up: SmallVec<Pid, 1> = record.rows().iter().filter(is_up).map(|row| site.registry.pid(row)).collect();
             if up.len() >= site.view.wanted_copy_count() {
                 return Some(up);
             }

@@ -6,8 +6,6 @@
 //! answers the start request only when all members have acknowledged it: each acknowledgement arrives after all the
 //! instances that its sender has reported.
 
-use smallvec::smallvec;
-
 use crate::children::requests::{OpenRequest, Outcome, Requests};
 use crate::id::Pid;
 use crate::registry::{Dot, Key, Record};
@@ -51,7 +49,7 @@ impl Requests {
         if let Some(OpenRequest::Start(start)) = self.open.get_mut(&number)
             && let Some((.., outcome)) = start.slots.get_mut(at)
         {
-            *outcome = Outcome::Started(smallvec![pid()]);
+            *outcome = Outcome::Started([pid()].into());
             start.uncertain_outcome_count -= 1;
             self.touched.insert(number);
         }

@@ -77,7 +77,7 @@ pub(crate) struct Requests {
     superseded: BTreeSet<u64>,
     /// For each child, the stop requests that wait for its instances to leave the registry, each with the child's index
     /// in its `slots`.
-    stop_waiters: BTreeMap<Key, SmallVec<[(RequestNumber, usize); 1]>>,
+    stop_waiters: BTreeMap<Key, SmallVec<(RequestNumber, usize), 1>>,
     /// The requests that have changed, and may be ready for an answer.
     touched: BTreeSet<RequestNumber>,
     /// The requests that wait only for acknowledgements, by the operation to be acknowledged.
@@ -301,7 +301,7 @@ impl Requests {
 
     /// The stop requests that wait for a child's instances to leave the registry, each with the child's index in its
     /// `slots`.
-    fn stops_of(&self, key: &Key) -> SmallVec<[(RequestNumber, usize); 1]> {
+    fn stops_of(&self, key: &Key) -> SmallVec<(RequestNumber, usize), 1> {
         self.stop_waiters.get(key).cloned().unwrap_or_default()
     }
 

@@ -17,7 +17,7 @@ use crate::time::Time;
 pub(super) enum Outcome {
     Pending,
     /// These copies are up.
-    Started(SmallVec<[Pid; 1]>),
+    Started(SmallVec<Pid, 1>),
     Failed(Option<NodeId>, ChildFailure),
 }
 
@@ -158,7 +158,7 @@ impl StartRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct StopSlot {
     pub(super) id: ChildId,
-    pub(super) dots: SmallVec<[Dot; 1]>,
+    pub(super) dots: SmallVec<Dot, 1>,
     /// The nodes that ran the child.
     pub(super) nodes: Vec<NodeId>,
     pub(super) failure: Option<(Option<NodeId>, ChildFailure)>,

@@ -14,7 +14,7 @@ use crate::request::{ChildFailure, StartOutcome, Status, StopError, StopOptions,
 use crate::site::Site;
 use crate::step::Step;
 
-type Dots = SmallVec<[Dot; 1]>;
+type Dots = SmallVec<Dot, 1>;
 
 impl StopRequest {
     /// Only while the caller waits: after the answer, a second look could remove the caller's next start.

@@ -82,7 +82,7 @@ pub(crate) enum ChildSummary {
 }
 
 /// The nodes that a child belongs to, in order of preference.
-pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
+pub(crate) type Owners<'a> = SmallVec<&'a NodeId, 4>;
 
 /// The installed view, and the state that determines whether this node may act on it.
 ///

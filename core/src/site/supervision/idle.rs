@@ -9,7 +9,7 @@ use crate::wire::protocol::{Phase, RowState};
 
 /// The starts to remove because this node's instance of a child is idle. `None` unless that instance is the only one
 /// that can have received the child's messages.
-pub(crate) fn idle_starts_to_remove(site: &Site, key: &Key) -> Option<SmallVec<[Dot; 1]>> {
+pub(crate) fn idle_starts_to_remove(site: &Site, key: &Key) -> Option<SmallVec<Dot, 1>> {
     let record = site.registry.record(key)?;
     let mine = record.own_row()?;
     let winner = record.winner()?;

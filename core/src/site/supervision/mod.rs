@@ -55,7 +55,7 @@ pub(crate) struct RestartPlan {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Restarts {
     /// The starts whose instances failed.
-    failed_starts: SmallVec<[Dot; 1]>,
+    failed_starts: SmallVec<Dot, 1>,
     /// The planned times of recent restarts.
     times: VecDeque<Time>,
     /// The failures since an instance last came up, however long ago.

@@ -160,7 +160,7 @@ impl OpenTask {
 impl Drop for OpenTask {
     fn drop(&mut self) {
         let lower = |count: u32| (count & OpenTasks::SEALED == 0).then(|| count - 1);
-        let _ = self.0.open_tasks.0.fetch_update(Relaxed, Relaxed, lower);
+        let _ = self.0.open_tasks.0.try_update(Relaxed, Relaxed, lower);
     }
 }
 

@@ -307,7 +307,7 @@ fn alias_is_redialled_only_after_link_loss() {
                 let Fact::Dial { addr } = fact else { continue };
                 dialled.push(addr.clone());
 
-                let alias = Some(addr.clone()).filter(|_| by_dialling);
+                let alias = by_dialling.then(|| addr.clone());
                 let up = LinkEvent::Up {
                     member: member.clone(),
                     addr: Addr::new("host1:7400"),
@@ -319,7 +319,7 @@ fn alias_is_redialled_only_after_link_loss() {
                     detector.link(now, up, &mut facts);
                 }
                 if !by_dialling || lost {
-                    let node = Some(name(1)).filter(|_| !lost);
+                    let node = (!lost).then(|| name(1));
                     detector.link(now, LinkEvent::Failed { addr, reason: DialFailure::Duplicate, node }, &mut facts);
                 }
             }

@@ -354,7 +354,7 @@ fn boot_is_raised_above_known_incarnations() {
         let mut detector = alone();
         let mut facts = Vec::new();
         detector.on_superseded(Time::ZERO, Boot(known), &mut facts);
-        assert_eq!(raised(&facts), Some(known).filter(|_| rises).and_then(|known| above(&detector, known)));
+        assert_eq!(raised(&facts), rises.then_some(known).and_then(|known| above(&detector, known)));
 
         detector.leave(Time::ZERO, &mut Vec::new());
         facts.clear();
@@ -378,7 +378,7 @@ fn reused_boot_is_detected_and_raised() {
         }
 
         let facts: Vec<Fact> = run_timers(&mut detector, 100).into_iter().map(|(_, fact)| fact).collect();
-        assert_eq!(raised(&facts), Some(Boot(2 + detector.boot_stride)).filter(|_| rises));
+        assert_eq!(raised(&facts), rises.then_some(Boot(2 + detector.boot_stride)));
     }
 }
 

@@ -213,7 +213,7 @@ impl Zone<'_> {
 
         let mut check = |now: i64, expected: Option<&i64>| {
             let found = schedule.next(now).filter(|at| *at < span.end);
-            let shown = |at| instant(at).to_zoned(self.rules.clone());
+            let shown = |at| instant(at).to_zoned_datetime(self.rules.clone());
             let expected = expected.copied();
             assert!(
                 found == expected,

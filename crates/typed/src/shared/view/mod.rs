@@ -71,7 +71,7 @@ pub(crate) struct RowChange {
 struct Row {
     id: ChildId,
     spec: Option<Arc<ChildSpec>>,
-    copies: SmallVec<[PlacedCopy; 1]>,
+    copies: SmallVec<PlacedCopy, 1>,
 }
 
 struct PlacedCopy {
