@@ -399,7 +399,8 @@ impl<C> Embedded<C> {
     /// SIGTERM, and keep pumping until [`has_left`](Self::has_left). The answer is [`Reply::Left`].
     ///
     /// While the quorum or the children cannot do without this node, it keeps serving, for up to two thirds of `timeout`.
-    /// Then it leaves anyway. A further call changes nothing, and returns the same id.
+    /// If others can keep its states, it waits for a taker only during one third. Then it leaves anyway. A further call
+    /// changes nothing, and returns the same id.
     pub fn terminate(&mut self, timeout: Duration) -> RequestId {
         if let Some(termination) = &self.termination {
             return termination.id();

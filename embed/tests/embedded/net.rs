@@ -222,10 +222,10 @@ fn without_takers() -> Cluster {
 }
 
 #[test]
-fn a_terminated_node_serves_for_two_thirds_of_its_timeout_and_then_leaves_anyway() {
+fn a_terminated_node_serves_for_a_third_of_its_timeout_and_then_deposits_its_states() {
     let mut cluster = without_takers();
     let id = cluster.nodes[0].terminate(Duration::from_secs(30));
-    cluster.run(Duration::from_secs(19));
+    cluster.run(Duration::from_secs(9));
     assert_eq!(cluster.nodes[0].terminate(Duration::ZERO), id);
     assert_eq!((cluster.nodes[0].serving().count(), &cluster.replies[..]), (12, &[][..]));
 
