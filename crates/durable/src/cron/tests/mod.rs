@@ -70,7 +70,7 @@ fn the_search_passes_unusual_changes() {
     fires("0 7 * * * AAA12BBB-12,J100/0,J200/0", &["2027-07-18T07:00+12", "2027-07-18T07:00-12"]);
 
     // The start and the end of this rule swap their order from one year to the next.
-    fires("*/20 2 * * * AAA-2BBB23,M12.5.0/20,J365/-103", &["2027-01-01T10:50Z", "2027-01-02T02:00+02"]);
+    fires("*/20 2 * * * AAA-2BBB23,M12.5.0/20,J365/-103", &["2027-01-01T10:50Z", "2027-01-01T02:00-23"]);
 }
 
 #[test]
