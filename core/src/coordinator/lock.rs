@@ -6,7 +6,6 @@ use crate::coordinator::Hub;
 use crate::driver::Effect;
 use crate::registry::Key;
 use crate::step::Step;
-use crate::wire::protocol::Recovery;
 
 impl Hub {
     /// Begins to end all instances, and keeps the states that they hand over.
@@ -20,10 +19,8 @@ impl Hub {
     /// Announces this node's recovery from a lock, and heeds that of the other members.
     pub(super) fn share_recovery(&mut self, step: &Step<'_>) {
         let recovery = self.migrations.recovery();
-        if self.site.quorum().is_leased() {
-            let is_recovering = [recovery, self.placement.recovery_of_peers(&self.site)] != [Recovery::default(); 2];
-            self.site.membership.postpone_shrinking(is_recovering);
-        }
+        let is_recovering = recovery.awaits_return || self.placement.has_peer_that_awaits_return(&self.site);
+        self.site.membership.postpone_shrinking(is_recovering);
 
         self.placement.announce_recovery(&mut self.outbox, recovery);
         self.migrations

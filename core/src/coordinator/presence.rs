@@ -65,13 +65,11 @@ impl Hub {
         }
     }
 
-    /// Whether this node has finished leaving: none of its instances remains, the other members have all its
-    /// replies, and none needs it as a witness after a lock.
+    /// Whether this node has finished leaving: none of its instances remains, and the other members have all its
+    /// replies.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        let owes_report = || self.placement.recovery_of_peers(&self.site).awaits_reports;
-        let has_parted =
-            || self.site.presence().has_sent_goodbye() && self.is_idle_and_acknowledged() && !owes_report();
+        let has_parted = || self.site.presence().has_sent_goodbye() && self.is_idle_and_acknowledged();
         (self.is_leaving_locked_hub() || has_parted()) && self.site.disk().open_requests() == 0
     }
 

@@ -83,10 +83,6 @@ impl FreshnessProof {
         *known = committed.or(known.take());
     }
 
-    pub(super) fn awaits_reports(&self) -> bool {
-        !self.unproven.is_empty() && self.inquiry.as_ref().is_none_or(|inquiry| inquiry.evidence.is_none())
-    }
-
     pub(super) fn is_unproven(&self, sequence: u64) -> bool {
         self.unproven.contains_key(&sequence)
     }

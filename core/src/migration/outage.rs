@@ -82,18 +82,13 @@ fn unclaimed_start(site: &Site, key: &Key) -> Option<Dot> {
 
 impl Migrations {
     pub(crate) fn recovery(&self) -> Recovery {
-        Recovery {
-            awaits_return: self.outage.is_ongoing(),
-            awaits_reports: self.proof.awaits_reports(),
-        }
+        Recovery { awaits_return: self.outage.is_ongoing() }
     }
 
     /// Whether this newcomer delays the child's start, because the other members wait.
     fn waits_with_peers(&self, site: &Site, placement: &Placement, key: &Key) -> bool {
         let may_be_awaited = match &self.outage.newcomer {
-            Newcomer::Joining => {
-                placement.recovery_of_peers(site).awaits_return && unclaimed_start(site, key).is_some()
-            }
+            Newcomer::Joining => placement.has_peer_that_awaits_return(site) && unclaimed_start(site, key).is_some(),
             Newcomer::Waiting { declared, .. } => unclaimed_start(site, key).is_some_and(|dot| declared.covers(dot)),
             Newcomer::Settled => false,
         };
@@ -108,11 +103,11 @@ impl Migrations {
             Newcomer::Settled => {}
             _ if site.quorum().is_locked() => *newcomer = Newcomer::Joining,
             Newcomer::Joining if site.phase != Phase::Ready || !site.view.is_complete() => {}
-            Newcomer::Joining if placement.recovery_of_peers(site).awaits_return => {
+            Newcomer::Joining if placement.has_peer_that_awaits_return(site) => {
                 let until = now + site.config().recovery_grace;
                 *newcomer = Newcomer::Waiting { until, declared: site.registry.context().clone() };
             }
-            Newcomer::Waiting { until, .. } if now < *until && placement.recovery_of_peers(site).awaits_return => {}
+            Newcomer::Waiting { until, .. } if now < *until && placement.has_peer_that_awaits_return(site) => {}
             Newcomer::Joining => *newcomer = Newcomer::Settled,
             Newcomer::Waiting { .. } => {
                 *newcomer = Newcomer::Settled;

@@ -158,13 +158,9 @@ impl Placement {
         }
     }
 
-    /// Whether any other member awaits a return, and whether any awaits reports.
-    pub(crate) fn recovery_of_peers(&self, site: &Site) -> Recovery {
-        let refusals = self.refusals.peers.keys().filter_map(|node| self.refusals.of(site, node));
-        refusals.fold(Recovery::default(), |all, refusals| Recovery {
-            awaits_return: all.awaits_return || refusals.recovery.awaits_return,
-            awaits_reports: all.awaits_reports || refusals.recovery.awaits_reports,
-        })
+    pub(crate) fn has_peer_that_awaits_return(&self, site: &Site) -> bool {
+        let mut refusals = self.refusals.peers.keys().filter_map(|node| self.refusals.of(site, node));
+        refusals.any(|refusals| refusals.recovery.awaits_return)
     }
 
     /// Adds this node's refusals to the opening of a stream.

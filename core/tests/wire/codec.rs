@@ -79,7 +79,7 @@ fn previous_version_gets_refusals_without_the_recovery() {
         let batch = Batch { refusals: Some(refusals.into()), ..Batch::default() };
         Message::Hub { hub: hub(), body: HubMessage::Batch { epoch: 1, number: 2, batch: batch.into() } }
     };
-    let recovery = Recovery { awaits_return: true, awaits_reports: true };
+    let recovery = Recovery { awaits_return: true };
 
     for (version, expected) in [(*VERSIONS.start(), Recovery::default()), (*VERSIONS.end(), recovery)] {
         let mut bytes = Vec::new();

@@ -28,8 +28,6 @@ pub struct Refusals {
 pub struct Recovery {
     /// The member waits for others to return with their states, so no home should start their children.
     pub awaits_return: bool,
-    /// The member has kept states, and needs each member's report before it can use them. So none should finish a leave.
-    pub awaits_reports: bool,
 }
 
 /// A member's kinds, sorted.

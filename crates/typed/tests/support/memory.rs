@@ -18,23 +18,13 @@ pub struct Network {
     delay: Duration,
     faults: Arc<Faults>,
     channel: Channel,
-    /// The node that dials.
-    node: Option<String>,
-}
-
-/// The streams that have stopped carrying data.
-#[derive(Debug, Default)]
-enum Stall {
-    #[default]
-    None,
-    All,
-    Node(String),
 }
 
 /// Injected faults. They apply only to networks with a delay.
 #[derive(Debug, Default)]
 struct Faults {
-    stalled: watch::Sender<Stall>,
+    /// Whether streams have stopped carrying data.
+    stalled: watch::Sender<bool>,
     /// Bytes to insert before the next write.
     junk: Mutex<Option<Vec<u8>>>,
     /// The bytes per second that each stream carries.
@@ -44,17 +34,7 @@ struct Faults {
 impl Network {
     /// Stops carrying data on all streams, until this is called with `false`.
     pub fn stall(&self, stalled: bool) {
-        self.faults.stalled.send_replace(if stalled { Stall::All } else { Stall::None });
-    }
-
-    /// Stalls only the streams of one node, until `stall(false)`.
-    pub fn isolate(&self, node: &str) {
-        self.faults.stalled.send_replace(Stall::Node(node.to_owned()));
-    }
-
-    /// The same network, as this node uses it.
-    pub fn at(&self, node: &str) -> Self {
-        Self { node: Some(node.to_owned()), ..self.clone() }
+        self.faults.stalled.send_replace(stalled);
     }
 
     /// Lets each stream carry only this many bytes per second, in each direction.
@@ -97,9 +77,8 @@ impl Network {
             let (far, end) = tokio::io::duplex(64 << 10);
             let (ours_out, ours_in) = tokio::io::split(theirs);
             let (far_out, far_in) = tokio::io::split(far);
-            let nodes = Vec::from_iter(self.node.iter().cloned().chain([addr.to_owned()]));
-            tokio::spawn(carry(ours_out, far_in, nodes.clone(), self.delay, self.faults.clone()));
-            tokio::spawn(carry(far_out, ours_in, nodes, self.delay, self.faults.clone()));
+            tokio::spawn(carry(ours_out, far_in, self.delay, self.faults.clone()));
+            tokio::spawn(carry(far_out, ours_in, self.delay, self.faults.clone()));
             theirs = end;
         }
 
@@ -112,15 +91,9 @@ impl Network {
 async fn carry(
     mut from: ReadHalf<DuplexStream>,
     mut to: WriteHalf<DuplexStream>,
-    nodes: Vec<String>,
     delay: Duration,
     trouble: Arc<Faults>,
 ) {
-    let flows = |stall: &Stall| match stall {
-        Stall::None => true,
-        Stall::All => false,
-        Stall::Node(node) => !nodes.contains(node),
-    };
     let mut stalled = trouble.stalled.subscribe();
     let (under_way, mut arrived) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
     let delivery = tokio::spawn(async move {
@@ -142,7 +115,7 @@ async fn carry(
             tokio::time::sleep(Duration::from_secs(len as u64) / rate).await;
         }
 
-        if stalled.wait_for(flows).await.is_err() {
+        if stalled.wait_for(|stalled| !stalled).await.is_err() {
             break;
         }
         if under_way.send((Instant::now() + delay, part[..len].to_vec())).is_err() {

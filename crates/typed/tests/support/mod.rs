@@ -86,7 +86,7 @@ pub fn options(name: &str, join: &[&str]) -> NodeOptions {
 
 /// Starts a node on `network`. Its name is also its listen address.
 pub async fn node(network: &Network, name: &str, join: &[&str]) -> NodeHandle {
-    process_hub_typed::start(options(name, join), TestRuntime::current(), network.at(name))
+    process_hub_typed::start(options(name, join), TestRuntime::current(), network.clone())
         .await
         .unwrap()
 }

@@ -2,7 +2,7 @@
 
 use process_hub_typed::__private::leaving::leave_without_signals;
 use process_hub_typed::LeaveAccount;
-use process_hub_typed::core::config::{Distribution, Partition};
+use process_hub_typed::core::config::Distribution;
 use process_hub_typed::core::id::NodeId;
 use tokio::time::Instant;
 
@@ -370,29 +370,6 @@ async fn a_leaver_that_has_lost_its_members_does_not_count_as_the_last_node() {
     let (node, _) = cluster.nodes.remove("n1").unwrap();
     assert!(leave_without_signals(&node, TIMEOUT).await.is_err());
     assert_eq!(node.leave_account().unwrap().states(), 12);
-}
-
-/// The leave can end as soon as the member is back. But the member needs the leaver's word that nothing has run meanwhile.
-#[tokio::test(start_paused = true)]
-async fn a_member_that_is_cut_off_as_a_leave_ends_keeps_its_states() {
-    for delay in 16..21 {
-        let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
-        let config = HubConfig { migration: cold(), partition, ..config() };
-        let mut cluster = Cluster::with(config, &["n1", "n2", "n3", "n4"], 32).await;
-        sleep(seconds(5)).await;
-
-        let network = cluster.network.clone();
-        tokio::spawn(async move {
-            sleep(Duration::from_millis(delay)).await;
-            network.isolate("n2");
-            sleep(seconds(9)).await;
-            network.stall(false);
-        });
-
-        cluster.stop("n4").await;
-        sleep(seconds(30)).await;
-        assert_eq!(cluster.lost_rooms().await, 0, "{delay}");
-    }
 }
 
 #[tokio::test(start_paused = true)]
