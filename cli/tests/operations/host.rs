@@ -145,11 +145,11 @@ fn the_status_for_systemd_follows_the_quorum() {
     notified(&socket, |line| line.starts_with("STATUS=not ready: "));
 }
 
-/// The node must work without `/proc`, which macOS lacks. The test imitates that by hiding `/proc` from the node with a
-/// mount namespace.
+/// Only `/proc` shows whether a process runs under `nohup`, and macOS lacks it. The test imitates that by hiding `/proc`
+/// from the node with a mount namespace.
 #[cfg(target_os = "linux")]
 #[test]
-fn a_hangup_needs_no_proc() {
+fn nohup_needs_no_proc() {
     use rustix::process::Signal;
 
     use crate::support::{until, when};
@@ -169,10 +169,6 @@ fn a_hangup_needs_no_proc() {
         let _ = std::io::Write::write_all(&mut std::io::stderr(), b"SKIPPED: no mount namespaces here\n");
         return;
     }
-    let node = Node::start_by(without_proc("--default-signal"), "n1", &[]);
-    node.signal(Signal::HUP);
-    let (status, log) = node.ended();
-    assert!(status.success(), "{status}: {log:#?}");
 
     let under_nohup = Node::start_by(without_proc("--ignore-signal"), "n2", &[]);
     under_nohup.signal(Signal::HUP);

@@ -45,7 +45,8 @@ pub(super) fn command() -> Command {
 /// If this process was started by [`command`], runs the server and then exits as `main` would.
 pub(super) fn run_if_asked() {
     let Ok(flags) = std::env::var("SERVICE") else { return };
-    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+    let log = tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr);
+    log.log_internal_errors(false).init();
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let result = runtime.block_on(run(&Vec::from_iter(flags.split(' '))));
@@ -75,7 +76,7 @@ async fn serve(node: NodeHandle, admin: &str, http: &str) -> Result<(), Box<dyn 
     let operators = TcpListener::bind(admin).await?;
     let admin = operators.local_addr()?;
     Admin::new(node.clone()).serve(operators)?;
-    // Only the node's own lines survive this subscriber on a full disk.
+    // `eprintln!` would panic on a full disk.
     let _ = writeln!(std::io::stderr(), "the node runs listen={} admin=http://{admin}", node.listens_at());
 
     let (order, mut orders) = mpsc::unbounded_channel();
@@ -83,7 +84,7 @@ async fn serve(node: NodeHandle, admin: &str, http: &str) -> Result<(), Box<dyn 
         .route("/add/{id}", post(add))
         .route("/sleep", post(sleep))
         .route("/block", post(async || drop(tokio::task::spawn_blocking(|| std::thread::sleep(3 * WAIT_TIMEOUT)))))
-        .route("/log", post(async || drop(tokio::task::spawn_blocking(log_until_no_panic))))
+        .route("/log", post(async || tracing::info!("a line of the user's own")))
         .route("/end/{how}", post(async move |Path(how): Path<String>| order.send(how).unwrap()));
     let server = axum::serve(clients, routes.with_state(hub)).with_graceful_shutdown(node.stop_signal());
 
@@ -93,13 +94,6 @@ async fn serve(node: NodeHandle, admin: &str, http: &str) -> Result<(), Box<dyn 
             assert_eq!(how, "error", "the service panics");
             Err("the service fails".into())
         }
-    }
-}
-
-/// The process cannot end before this function does.
-fn log_until_no_panic() {
-    while std::panic::catch_unwind(|| tracing::info!("a line of the user's own")).is_err() {
-        std::thread::sleep(Duration::from_millis(20));
     }
 }
 
