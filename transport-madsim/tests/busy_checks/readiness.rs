@@ -86,7 +86,7 @@ fn ready_by_proof(history: &History, node: usize, hub: usize, report: &mut Repor
                 let serves = it.serves_since.is_some_and(|then| *since <= then && then < so_far.to);
                 serves && history.is_same_kind(it.child, *child) && history.has_had_trouble(it)
             });
-            !has_recovered && is_held(*child, *since)
+            !has_recovered && is_held(*child, *since) && !is_shared(history, node, *child, so_far.to)
         };
         let failed = BTreeSet::from_iter(failures.into_iter().filter(is_current).map(|(child, _)| child));
         let has_two = failed
@@ -96,6 +96,17 @@ fn ready_by_proof(history: &History, node: usize, hub: usize, report: &mut Repor
             format!("a node is ready although two children of a kind fail there: {name} at {at:.2?}, {failed:?}")
         });
     }
+}
+
+/// Whether the node serves the child's kind, and another node has failed on that kind since this one joined.
+fn is_shared(history: &History, node: usize, child: usize, at: Time) -> bool {
+    let mut there = history.instances.iter().filter(|it| it.node == node);
+    let serves =
+        there.any(|it| history.is_same_kind(it.child, child) && it.serves_since.is_some_and(|since| since < at));
+
+    let others = (0..history.nodes.len()).filter(|other| *other != node);
+    let mut failures = others.flat_map(|other| history.failures(other, at));
+    serves && failures.any(|(its, then)| history.is_same_kind(its, child) && then >= history.nodes[node].joined_at())
 }
 
 /// Whether the child's latest instance has served on a node that joined before `node`, and is ready during `span`.
