@@ -59,6 +59,10 @@ fn has_time_for_snapshot(history: &History, child: usize, node: usize, leave: &L
             continue;
         }
 
+        if callback.occasion == Occasion::Prepare && callback.is_cut && callback.span.overlaps(rest) {
+            return false;
+        }
+
         needed += callback.span.within(rest);
         if callback.occasion == Occasion::Prepare && callback.has_failed && callback.span.overlaps(rest) {
             needed += NEXT_SNAPSHOT;
