@@ -65,6 +65,11 @@ impl Hub {
         let next = self.migrations.hold_with_standby(step, &self.site, sequence);
         self.apply_handover_step(step, sequence, next);
         if self.migrations.is_holder(sequence) && !self.site.is_ending(sequence) {
+            // The source may have resumed since this standby began. It would then abort the holder, whose instance can
+            // take `stop_timeout` to end.
+            if self.site.has_stale_standby(key) {
+                self.renew_token(step, key);
+            }
             self.publish_holder(step, key);
         }
     }

@@ -6,6 +6,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use crate::config::HubConfig;
+use crate::migration::outgoing::has_stale_token;
 use crate::migration::{
     Beginning, HandoverAction, Header, MAX_KEPT_BYTES, MAX_TOTAL_STATE_BYTES, Migrations, Offer, Source, Stage, Taker,
     TransferStage,
@@ -13,7 +14,7 @@ use crate::migration::{
 use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
-use crate::wire::protocol::HandoverStep;
+use crate::wire::protocol::{HandoverStep, RowState};
 use crate::wire::version::DEPOSITS_SINCE;
 
 /// How many holders await their states at once.
@@ -42,6 +43,15 @@ impl Holders {
     pub(super) fn free_room(&mut self, sequence: u64) {
         self.incoming.remove(&sequence);
         self.delayed.remove(&sequence);
+    }
+}
+
+impl Site {
+    /// Whether the token of this node's standby is too old to succeed another member's copy or state.
+    pub(crate) fn has_stale_standby(&self, key: &Key) -> bool {
+        let Some(standby) = self.registry.own_row(key) else { return false };
+        let mut rows = self.registry.peer_rows(key);
+        rows.any(|row| matches!(row.state, RowState::Running | RowState::Kept) && has_stale_token(standby, row))
     }
 }
 
