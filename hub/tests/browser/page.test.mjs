@@ -369,7 +369,8 @@ test('a quick restart is named, and an orderly leave is a move', async (t) => {
   await shows(page, '#feed', /n2 has restarted/);
   await shows(page, '#feed', /without their state, after the loss of n2/);
   await shows(page, card('n2'), /up [1-9]\d* running/);
-  await shows(page, '#condition', /lost n2 in the last hour|overloaded/);
+  await page.keyboard.press('f');
+  await shows(page, '#findings', /Node lost n2/);
 
   await page.reload();
   await shows(page, '#summary', /40 running/);

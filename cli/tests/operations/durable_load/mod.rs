@@ -221,12 +221,15 @@ impl Site for Proxies<'_> {
         let door = site.network.bind_proxy(NAMES[at]).unwrap();
         site.doors[at].clone_from(&door.addr);
 
-        let held = site.max_protocol.filter(|_| site.programs.0[at] == site.programs.1);
+        let is_new = site.programs.0[at] == site.programs.1;
+        let held = site.max_protocol.filter(|_| is_new);
         let held = held.map(|version| format!("--max-protocol={version}"));
         let mut args = [args, &["--advertise", &door.addr]].concat();
         args.extend(held.as_deref());
-        // The upgrade step from a release whose default cookie is public.
-        args.extend(["--cookie-file", crate::support::public_cookie()]);
+        if is_new {
+            // The upgrade step from a release whose default cookie is public.
+            args.extend(["--cookie-file", crate::support::public_cookie()]);
+        }
         args.extend(
             site.doors
                 .iter()

@@ -8,6 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::ObjectStoreExt;
 use object_store::aws::AmazonS3Builder;
+use object_store::client::{HttpClient, HttpConnector};
 use process_hub_durable::store::{S3, StoreId, conformance};
 use process_hub_durable::{DurableHub, StateStore};
 
@@ -134,6 +135,7 @@ async fn a_listing_does_not_read_the_placeholders_of_removed_children() {
     let bucket = AmazonS3Builder::from_env()
         .with_bucket_name("test")
         .with_endpoint(endpoint)
+        .with_http_connector(PlainHttp)
         .with_allow_http(true);
     let bucket = &bucket.build().unwrap();
     let plant = |number| async move {
@@ -156,6 +158,21 @@ async fn a_listing_does_not_read_the_placeholders_of_removed_children() {
     assert_eq!(hub.durables().list("cart", None, 9).await.unwrap(), ["a", "z"].map(|id| id.parse().unwrap()));
     let requests = proxy.state.lock().unwrap().requests;
     assert!(requests < 20, "{requests}");
+}
+
+/// The default client needs a provider of rustls for the whole process, and the store's tests must run without one.
+#[derive(Debug)]
+struct PlainHttp;
+
+impl HttpConnector for PlainHttp {
+    fn connect(&self, _: &object_store::ClientOptions) -> object_store::Result<HttpClient> {
+        use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+        let tls = ClientConfig::builder_with_provider(process_hub_tls::provider().unwrap());
+        let tls = tls.with_safe_default_protocol_versions().unwrap();
+        let tls = tls.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
+        Ok(HttpClient::new(reqwest::Client::builder().tls_backend_preconfigured(tls).build().unwrap()))
+    }
 }
 
 /// The test runs itself again for each environment, and then only opens the store in `TEST_OPEN_STORE`.
