@@ -1,5 +1,5 @@
 //! Runs ProcessHub's nodes on tokio and TCP. A cluster of such nodes keeps named, supervised tasks running, which are
-//! called *children*. Start a node with [`Node::builder`], and write the children with the crate [`process_hub`](driver):
+//! called *children*. Start a node with [`Node::builder`], and write the children with the crate [`process_hub_typed`]:
 //!
 //! ```no_run
 //! use process_hub::prelude::*;
