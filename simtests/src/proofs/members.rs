@@ -50,16 +50,18 @@ impl Checks {
                 own.leave_deadline = Some(own.leave_deadline.map_or(ends, |earlier| earlier.min(ends)));
             }
             // LEAVE: a leave ends beside a running instance only at its deadline, and its answer counts those
-            // instances.
+            // instances. A standby that never served is no loss.
             Event::Effect(Effect::Reply { reply: reply @ (Reply::Left(left) | Reply::HubLeft(Ok(left))), .. }) => {
-                let running = at.truth.live.values().flatten().filter(|key| key.0 == node.host).count() as u64;
+                let here = || at.truth.live.values().flatten().filter(|key| key.0 == node.host);
+                let is_spare = |key| at.truth.instances.get(key).is_some_and(|it| it.standby && it.up_at.is_none());
+                let running = here().filter(|key| !is_spare(*key)).count() as u64;
                 let closed = if let Reply::Left(_) = reply {
                     own.closed_instances
                 } else {
                     own.closed_instances = *left;
                     0
                 };
-                let may_end = running == 0 || own.leave_deadline <= Some(now) && running <= left + closed;
+                let may_end = here().next().is_none() || own.leave_deadline <= Some(now) && running <= left + closed;
                 at.check("LEAVE", may_end, || format!("the node leaves {running} instances, and reports {left}"));
             }
             Event::Sent(to, HubMessage::BatchAck { .. }) if node.view.len() == 1 => {
