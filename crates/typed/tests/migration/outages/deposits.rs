@@ -15,6 +15,17 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 /// The rooms of each node, on average.
 const ROOMS: usize = 330;
 
+impl World {
+    fn stop_count(&self) -> usize {
+        self.diary
+            .lock()
+            .unwrap()
+            .iter()
+            .filter(|(callback, ..)| *callback == Stop)
+            .count()
+    }
+}
+
 impl Cluster {
     async fn crowded(swap: &Migration, names: &[&'static str]) -> Self {
         let cluster = Self::new(swap.clone(), names, ROOMS * names.len()).await;
@@ -144,13 +155,7 @@ async fn a_healthy_leave_stops_no_more_children_than_may_move_at_once() {
     let world = cluster.world.clone();
     let stopped_at_first = tokio::spawn(async move {
         sleep(Duration::from_millis(900)).await;
-        world
-            .diary
-            .lock()
-            .unwrap()
-            .iter()
-            .filter(|(callback, ..)| *callback == Stop)
-            .count()
+        world.stop_count()
     });
 
     let (account, _) = cluster.stop("n2").await;
@@ -410,23 +415,14 @@ async fn snapshots_do_not_run_far_ahead_of_their_deposits() {
 
     let (network, world) = (cluster.network.clone(), cluster.world.clone());
     let stopped_early = tokio::spawn(async move {
-        let stopped = || {
-            world
-                .diary
-                .lock()
-                .unwrap()
-                .iter()
-                .filter(|(callback, ..)| *callback == Stop)
-                .count()
-        };
-        while stopped() == 0 {
+        while world.stop_count() == 0 {
             sleep(Duration::from_millis(1)).await;
         }
 
         network.stall(true);
         sleep(seconds(1)).await;
         network.stall(false);
-        stopped()
+        world.stop_count()
     });
 
     cluster.stop("n1").await;
