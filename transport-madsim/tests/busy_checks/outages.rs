@@ -32,7 +32,11 @@ pub(super) fn judge(history: &History, report: &mut Report) {
 /// Only a leave that says so may lose a state. A metric is not enough, and a lock keeps each state that it has taken.
 fn states(history: &History, report: &mut Report) {
     let mut allowed = Vec::from_iter(history.leaves().map(|(node, it)| (node, it.span, admitted(it, |it| it.states))));
-    for (number, moving) in history.moved_states() {
+
+    // A state that waits through several leaves must not take the count of one that met only the first.
+    let mut moved = Vec::from_iter(history.moved_states());
+    moved.sort_by_key(|(_, moving)| moving.to);
+    for (number, moving) in moved {
         let instance = &history.instances[number];
         if history.is_partitioned(moving) && !has_final_snapshot(history, number) {
             continue;
