@@ -38,7 +38,8 @@ fn states(history: &History, report: &mut Report) {
     moved.sort_by_key(|(_, moving)| moving.to);
     for (number, moving) in moved {
         let instance = &history.instances[number];
-        if history.is_partitioned(moving) && !has_final_snapshot(history, number) {
+        let has_no_kept_state = !has_final_snapshot(history, number) || is_started_on_both_sides(history, instance);
+        if history.is_partitioned(moving) && has_no_kept_state {
             continue;
         }
 
@@ -55,6 +56,17 @@ fn states(history: &History, report: &mut Report) {
             format!("an outage costs a state: that of {}, which moves {moving}", history.name_of(number))
         });
     }
+}
+
+/// Whether the instance began a child in a cut, while another node was asked to start that child too. One start wins.
+fn is_started_on_both_sides(history: &History, instance: &Instance) -> bool {
+    let began = instance.lifetime.from;
+    let Some(cut) = history.partitions.iter().find(|it| it.contains(began)) else { return false };
+    let is_rival = |it: &Request| {
+        it.verb == Verb::Reach && it.targets == [instance.child] && it.node != instance.node && it.span.overlaps(*cut)
+    };
+    history.predecessor(instance.child, began - Duration::from_nanos(1)).is_none()
+        && history.requests.iter().any(is_rival)
 }
 
 /// Whether the instance has given a snapshot, and has not resumed since.
