@@ -104,9 +104,15 @@ fn is_shared(history: &History, node: usize, child: usize, at: Time) -> bool {
     let serves =
         there.any(|it| history.is_same_kind(it.child, child) && it.serves_since.is_some_and(|since| since < at));
 
-    let others = (0..history.nodes.len()).filter(|other| *other != node);
-    let mut failures = others.flat_map(|other| history.failures(other, at));
-    serves && failures.any(|(its, then)| history.is_same_kind(its, child) && then >= history.nodes[node].joined_at())
+    let since_join = Span { from: history.nodes[node].joined_at(), to: at };
+    let has_failed_elsewhere = history.callbacks.iter().any(|it| {
+        let instance = &history.instances[it.instance];
+        let is_of_successor =
+            instance.serves_since.is_none() && history.predecessor(instance.child, it.span.to).is_some();
+        let is_alike = instance.node != node && history.is_same_kind(instance.child, child);
+        it.has_failed && is_of_successor && is_alike && since_join.contains(it.span.to)
+    });
+    serves && has_failed_elsewhere
 }
 
 /// Whether the child's latest instance has served on a node that joined before `node`, and is ready during `span`.
