@@ -146,6 +146,7 @@ fn judge_request(history: &History, number: usize, report: &mut Report) {
 /// Whether a request that has failed could have failed without any move.
 fn has_cause(history: &History, request: &Request) -> bool {
     let waiter = request.waiter.map(|it| history.instances[history.callbacks[it].instance].child);
+    let is_call_to_itself = request.verb == Verb::Call && waiter == Some(request.targets[0]);
     let span = request.span;
     match &request.answer {
         // The stall judges these.
@@ -155,6 +156,8 @@ fn has_cause(history: &History, request: &Request) -> bool {
         Answer::Overloaded => is_crowded(history, request.targets[0], span),
         Answer::StateWaits => history.pauses_long(request.targets[0], Duration::ZERO, span),
         Answer::SelfWait => waiter == Some(request.targets[0]),
+        // Without a move, such a call would wait for its own callback.
+        Answer::Failed { may_have_been_handled: false, .. } if is_call_to_itself => true,
         Answer::Closed => history.nodes[request.node].leave.is_some(),
         Answer::Failed { .. } => {
             let is_forced = |leave: &Leave| !leave.has_taker || leave.has_timed_out();
