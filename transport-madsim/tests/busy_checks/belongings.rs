@@ -155,6 +155,10 @@ impl Replay<'_> {
                 let mut newer = history.instances_of(watch.child).filter(|(other, _)| *other > ended);
                 newer.any(|(_, it)| it.lifetime.from <= watch.renewed_at)
             };
+
+            // A new node does not know which children ended before it started, unless the watch names the instance.
+            let joined_at = history.nodes[history.instances[instance].node].joined_at();
+            let may_know_of = |ended: &Instance| watch.seen.is_some() || ended.lifetime.to >= joined_at;
             let missed = watch.instances(history).find(|(number, it)| {
                 let Some((at, End::Removed | End::Finished | End::Failed)) = it.end else { return false };
                 it.serves_since.is_some()
@@ -162,6 +166,7 @@ impl Replay<'_> {
                     && span.contains(it.lifetime.to)
                     && is_alone(*number, it.lifetime.to)
                     && !is_superseded(*number)
+                    && may_know_of(it)
             });
 
             self.report
