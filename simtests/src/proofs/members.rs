@@ -50,10 +50,10 @@ impl Checks {
                 own.leave_deadline = Some(own.leave_deadline.map_or(ends, |earlier| earlier.min(ends)));
             }
             // LEAVE: a leave ends beside a running instance only at its deadline, and its answer counts those
-            // instances. A standby that never served is no loss.
+            // instances. One that never served is no loss.
             Event::Effect(Effect::Reply { reply: reply @ (Reply::Left(left) | Reply::HubLeft(Ok(left))), .. }) => {
                 let here = || at.truth.live.values().flatten().filter(|key| key.0 == node.host);
-                let is_spare = |key| at.truth.instances.get(key).is_some_and(|it| it.standby && it.up_at.is_none());
+                let is_spare = |key| at.truth.instances.get(key).is_some_and(|it| it.up_at.is_none());
                 let running = here().filter(|key| !is_spare(*key)).count() as u64;
                 let closed = if let Reply::Left(_) = reply {
                     own.closed_instances
