@@ -3,9 +3,11 @@
 //! A backlog knows the order of its messages, and the waits that hold them up: for room in the mailbox, for the reply
 //! to its parcel, and for other nodes' flushes. It sees no registry and emits no effect. `keep` and `parcels` decide.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use super::detour::Detour;
 use super::queue::{Queue, Waiter, Waiters};
 use crate::config::limits;
 use crate::driver::{CallKey, Queued};
@@ -41,6 +43,8 @@ pub(super) struct Backlog {
     /// The flushes that other nodes await from this one.
     owed_flushes: Vec<CallKey>,
     has_parcel_under_way: bool,
+    /// Set from the first parcel until the last one has arrived.
+    detour: Option<Box<Detour>>,
     /// The copy that was still listed for the leaver that sent the last parcel, and so no longer serves.
     stale_copy: Option<Token>,
     /// No parcel leaves before this time, since the last one was refused.
@@ -81,15 +85,19 @@ impl Backlog {
 
     /// The number of messages, without the waiters.
     fn len(&self) -> usize {
-        self.older.len() + self.newer.len()
+        self.returned().map_or(0, Queue::len) + self.older.len() + self.newer.len()
+    }
+
+    fn returned(&self) -> Option<&Queue> {
+        self.detour.as_ref().map(|detour| &detour.returned)
     }
 
     pub(super) fn casts(&self) -> usize {
-        self.older.casts() + self.newer.casts()
+        self.returned().map_or(0, Queue::casts) + self.older.casts() + self.newer.casts()
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.older.bytes() + self.new_bytes()
+        self.returned().map_or(0, Queue::bytes) + self.older.bytes() + self.new_bytes()
     }
 
     /// The number of messages that came straight from their senders, without the waiters.
@@ -187,11 +195,16 @@ impl Backlog {
     }
 
     /// Adds another node's casts. They must not go back to `stale_copy`, which that node no longer runs.
-    pub(super) fn parcel_arrived(&mut self, casts: Vec<Queued>, stale_copy: Option<Token>) {
+    pub(super) fn parcel_arrived(&mut self, from: &Member, casts: Vec<Queued>, stale_copy: Option<Token>) {
         self.stale_copy = stale_copy;
         self.delayed += casts.len();
+
+        let queue = match &mut self.detour {
+            Some(detour) if detour.receiver == *from => &mut detour.returned,
+            _ => &mut self.older,
+        };
         for cast in casts {
-            self.older.push(cast);
+            queue.push(cast);
         }
     }
 
@@ -206,7 +219,7 @@ impl Backlog {
     /// `None` if no message may enter the mailbox now. An instance that is not active takes only waiters.
     pub(super) fn next_turn(&self, is_active: bool) -> Option<Turn> {
         // The oldest casts may yet come back.
-        if is_active && self.has_parcel_under_way {
+        if is_active && (self.has_parcel_under_way || self.detour.is_some()) {
             return None;
         }
         if is_active && self.older.len() > 0 {
@@ -302,17 +315,47 @@ impl Backlog {
     }
 
     pub(super) fn may_send_parcel(&self, now: Time) -> bool {
-        self.casts() > 0 && !self.has_parcel_under_way && now >= self.next_parcel_at
+        self.casts() > 0 && !self.has_parcel_under_way && !self.is_recalling() && now >= self.next_parcel_at
     }
 
-    pub(super) fn parcel_sent(&mut self) {
+    fn is_recalling(&self) -> bool {
+        self.detour.as_ref().is_some_and(|detour| detour.is_recalled)
+    }
+
+    /// Notes that the casts go to `receiver` now. Returns the member that must first be asked for a flush.
+    pub(super) fn redirect(&mut self, receiver: &Member) -> Option<Member> {
+        let detour = self.detour.as_mut().filter(|detour| !detour.is_recalled)?;
+        if detour.receiver == *receiver {
+            self.end_detour();
+            return None;
+        }
+
+        detour.is_recalled = true;
+        Some(detour.receiver.clone())
+    }
+
+    pub(super) fn end_detour(&mut self) {
+        if let Some(detour) = self.detour.take() {
+            self.older.prepend(detour.returned);
+        }
+    }
+
+    pub(super) fn parcel_sent(&mut self, to: &Member) {
         self.has_parcel_under_way = true;
+
+        // Two nodes that each recalled casts from the other would wait for each other.
+        if !self.awaits_flush() {
+            self.detour = Some(Box::new(Detour::to(to)));
+        }
     }
 
     /// The receiver has the parcel. That is progress, so the remaining casts get their full time again.
     pub(super) fn parcel_confirmed(&mut self) {
         self.has_parcel_under_way = false;
         self.expires_at = None;
+        if self.casts() == 0 && !self.is_recalling() {
+            self.detour = None;
+        }
     }
 
     /// The link has lost the parcel, so its casts may leave again at once.
@@ -337,8 +380,15 @@ impl Backlog {
         self.awaited_flushes += 1;
     }
 
-    pub(super) fn flush_ended(&mut self) {
+    pub(super) fn flush_ended(&mut self, from: &Member) {
         self.awaited_flushes -= 1;
+        if self
+            .detour
+            .as_ref()
+            .is_some_and(|detour| detour.is_recalled && detour.receiver == *from)
+        {
+            self.end_detour();
+        }
     }
 
     pub(super) fn may_owe_flush(&self) -> bool {
@@ -379,6 +429,7 @@ impl Backlog {
 
     fn drop_casts(&mut self) -> usize {
         let casts = self.casts();
+        self.detour = None;
         self.older.drop_casts();
         self.newer.drop_casts();
         casts
@@ -413,15 +464,46 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::id::Boot;
+
+    fn member(name: &str) -> Member {
+        Member { node: NodeId::new(name).unwrap(), boot: Boot(1) }
+    }
+
+    fn cast(text: &'static str) -> Queued {
+        Queued::new(None, text.into(), None)
+    }
+
+    fn queue(text: &'static str) -> Queue {
+        let mut casts = Queue::default();
+        casts.push(cast(text));
+        casts
+    }
+
+    #[test]
+    fn casts_that_come_back_go_in_front_of_those_that_never_left() {
+        let leaver = member("n2");
+        let mut backlog = Backlog::default();
+        backlog.mailbox_returned(queue("d"), Some(1));
+        backlog.parcel_sent(&leaver);
+        backlog.parcel_arrived(&leaver, Vec::from([cast("a")]), None);
+        backlog.parcel_refused(Time::ZERO, queue("c"));
+
+        assert_eq!(backlog.redirect(&member("n1")), Some(leaver.clone()));
+        backlog.flush_requested();
+        backlog.parcel_arrived(&leaver, Vec::from([cast("b")]), None);
+        assert!(backlog.next_turn(true).is_none() && !backlog.may_send_parcel(Time::ZERO + REVIEW_INTERVAL));
+
+        backlog.flush_ended(&leaver);
+        let order = Vec::from_iter(core::iter::from_fn(|| backlog.pop_oldest()).map(|cast| cast.payload));
+        assert_eq!(order, ["a", "b", "c", "d"]);
+    }
 
     #[test]
     fn refused_parcel_keeps_its_casts_and_leaves_again_after_a_pause() {
-        let mut casts = Queue::default();
-        casts.push(Queued::new(None, "x".into(), None));
-
         let mut backlog = Backlog::default();
-        backlog.parcel_sent();
-        backlog.parcel_refused(Time::ZERO, casts);
+        backlog.parcel_sent(&member("n2"));
+        backlog.parcel_refused(Time::ZERO, queue("x"));
 
         let times = [Time::ZERO, Time::ZERO + REVIEW_INTERVAL];
         assert_eq!(times.map(|now| backlog.may_send_parcel(now)), [false, true]);

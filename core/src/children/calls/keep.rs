@@ -219,6 +219,8 @@ impl Calls {
         // A frozen instance's casts leave once its successor serves: `Hub::begin_to_stop` then reviews the backlog.
         if matches!(receiver, Receiver::Passive(_) | Receiver::Absent) {
             self.forward_casts(step, site, key, backlog);
+        } else {
+            self.recall_casts(step, site, key, backlog, &site.me);
         }
 
         // A driver that reports room is asked for it. Any other driver gets all messages at once.

@@ -190,7 +190,7 @@ impl Calls {
         match request {
             OpenRequest::Flush if matches!(error, Some(CallError::NotFound(_))) => self.send_flush(step, key, to),
             OpenRequest::Flush => {
-                self.with_backlog(key, |_, backlog| backlog.flush_ended());
+                self.with_backlog(key, |_, backlog| backlog.flush_ended(to));
                 // The link has carried all messages with lower numbers.
                 self.mail
                     .bursts

@@ -35,6 +35,7 @@ mod call;
 mod callers;
 mod copies;
 mod deliver;
+mod detour;
 mod dropped;
 mod hurry;
 mod inputs;

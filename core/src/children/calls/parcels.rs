@@ -70,9 +70,32 @@ impl Calls {
             return self.mail.await_window(&to.node, key, backlog.bytes().min(limits::CHUNK));
         }
 
+        self.recall_casts(step, site, key, backlog, to);
+        if !backlog.may_send_parcel(step.now) {
+            return;
+        }
+
         let casts = self.pack(step, key, backlog, site.config().scaled_limit(limits::CHUNK));
-        backlog.parcel_sent();
+        backlog.parcel_sent(to);
         self.send_parcel(step, key, to, Parcel { kind, casts });
+    }
+
+    /// Holds a backlog's casts back from `to`, while earlier ones are on a [detour](super::detour).
+    pub(super) fn recall_casts(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site,
+        key: &Key,
+        backlog: &mut Backlog,
+        to: &Member,
+    ) {
+        let Some(former) = backlog.redirect(to) else { return };
+        if site.peers.of(&former).is_some_and(Peer::is_accepted) {
+            backlog.flush_requested();
+            self.send_flush(step, key, &former);
+        } else {
+            backlog.end_detour();
+        }
     }
 
     /// Takes the oldest casts, until they have `bytes`. A cast that never was on a link may be too large for one.
@@ -106,7 +129,7 @@ impl Calls {
             MailRequest::Parcel { kind, casts } => {
                 let casts: Vec<_> = casts.into_iter().map(unpack).collect();
                 if self.accepts_parcel(site, key, backlog, &kind, &casts) {
-                    backlog.parcel_arrived(casts, listed_copy_of_leaver(site, key, &call.caller));
+                    backlog.parcel_arrived(&call.caller, casts, listed_copy_of_leaver(site, key, &call.caller));
                     Ok(Bytes::new())
                 } else {
                     Err(CallError::Overloaded(key.id.clone()))
