@@ -1,15 +1,19 @@
 //! Makes the changes to local instances and their rows that a leave and its deposits ask for.
 
 use alloc::collections::BTreeMap;
+use core::time::Duration;
 
 use crate::coordinator::Hub;
 use crate::driver::{ExitReason, StopReason};
-use crate::id::NodeId;
+use crate::id::{Member, NodeId};
 use crate::migration::RETRY_BACKOFF;
 use crate::registry::{Key, ME, Row};
 use crate::step::Step;
 use crate::time::Time;
 use crate::wire::protocol::RowState;
+
+/// How long a standby may take to end, if a deposit waits for that.
+pub(super) const TIME_TO_MAKE_WAY: Duration = Duration::from_millis(500);
 
 impl Hub {
     /// Divides the time of this node's leave, which must be over by `deadline`.
@@ -31,6 +35,29 @@ impl Hub {
             // This node is the home of some of its children.
             self.placement.note_depositor(&mut self.work, &self.site.me);
         }
+    }
+
+    /// Handles a member's call for keepers. Standbys that are ending already get no more time than later ones.
+    pub(super) fn member_deposits(&mut self, step: &mut Step<'_>, member: &Member) {
+        let is_news = self.placement.note_depositor(&mut self.work, member);
+        if !is_news {
+            return;
+        }
+
+        for sequence in self.migrations.standbys() {
+            if let Some(local) = self.site.supervisor.get(sequence).filter(|local| !local.is_placeholder())
+                && let Some(why) = local.stop_reason
+                && self.is_in_way_of_deposit(&local.key, sequence)
+            {
+                self.emit_stop(step, &local.key, sequence, why);
+            }
+        }
+    }
+
+    /// A home orders no holder beside an ending instance, and a standby's callbacks may hang.
+    pub(super) fn is_in_way_of_deposit(&self, key: &Key, sequence: u64) -> bool {
+        let is_of_depositor = |row: &Row| self.placement.is_depositor(&self.site, self.site.registry.node_of(row));
+        self.migrations.is_standby(sequence) && self.site.registry.peer_rows(key).any(is_of_depositor)
     }
 
     /// Whether the children have states to hand over, and a member that stays would keep those.

@@ -5,6 +5,7 @@ use smol_str::SmolStr;
 
 use crate::config::{MoveSettings, limits};
 use crate::coordinator::Hub;
+use crate::coordinator::deposits::TIME_TO_MAKE_WAY;
 use crate::coordinator::rows::RowEnd;
 use crate::driver::{Effect, ExitReason, StopReason};
 use crate::hook::HookEvent;
@@ -138,14 +139,18 @@ impl Hub {
         }
 
         if self.begin_to_stop(step, key, sequence, why) {
-            step.fx.push(Effect::Stop {
-                hub: self.site.config().id.clone(),
-                id: key.id.clone(),
-                sequence,
-                why,
-                deadline: self.migrations.time_to_stop(step.now, self.site.config(), sequence),
-            });
+            self.emit_stop(step, key, sequence, why);
         }
+    }
+
+    pub(super) fn emit_stop(&self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) {
+        let mut deadline = self.migrations.time_to_stop(step.now, self.site.config(), sequence);
+        if self.is_in_way_of_deposit(key, sequence) {
+            deadline = deadline.min(TIME_TO_MAKE_WAY);
+        }
+
+        step.fx
+            .push(Effect::Stop { hub: step.hub.clone(), id: key.id.clone(), sequence, why, deadline });
     }
 
     /// Marks an instance as stopping, and reports that it no longer serves. Returns whether the caller must emit `Stop`
@@ -197,6 +202,8 @@ impl Hub {
 
     /// Reports that a local instance no longer serves, although it may not have ended yet.
     pub(super) fn report_not_serving(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        self.site.supervisor.note_end_of_service(sequence);
+
         let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
         self.emit_registry_changed(step, &key.id);
         step.emit_hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
@@ -204,6 +211,13 @@ impl Hub {
 
     /// Gives up a claim on a child for which no instance runs: this node only keeps its state, or waits to restart it.
     pub(super) fn drop_claim(&mut self, step: &mut Step<'_>, sequence: u64) {
+        // The pause belongs to the state. It must not leave the child without an instance if the child moves here later.
+        if self.migrations.is_waiting(sequence)
+            && let Some(key) = self.site.supervisor.key_of(sequence)
+        {
+            self.site.supervisor.cancel_backoff(&key);
+        }
+
         self.migrations.end_source(sequence);
         self.end_instance(step, sequence);
     }

@@ -16,13 +16,13 @@ impl Hub {
         self.stop_locked_instances(step);
     }
 
-    /// Announces this node's recovery from a lock, and heeds that of the other members.
-    pub(super) fn share_recovery(&mut self, step: &Step<'_>) {
-        let recovery = self.migrations.recovery();
-        let is_recovering = recovery.awaits_return || self.placement.has_peer_that_awaits_return(&self.site);
+    /// Announces this node's room for states and its recovery from a lock, and heeds the recovery of the other members.
+    pub(super) fn share_keeping(&mut self, step: &Step<'_>) {
+        let keeping = self.migrations.keeping();
+        let is_recovering = keeping.awaits_return || self.placement.has_peer_that_awaits_return(&self.site);
         self.site.membership.postpone_shrinking(is_recovering);
 
-        self.placement.announce_recovery(&mut self.outbox, recovery);
+        self.placement.announce_keeping(&mut self.outbox, &mut self.work, keeping);
         self.migrations
             .follow_outage_of_peers(step.now, &self.site, &self.placement, &mut self.work);
     }

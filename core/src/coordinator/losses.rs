@@ -37,9 +37,9 @@ impl Hub {
     }
 
     pub(crate) fn note_loss(&mut self, id: ChildId, loss: Loss) {
-        // The next instance repeats the work of a successor that never served.
+        // The next instance repeats the work of one that never served.
         let is_work = matches!(loss, Loss::Running | Loss::Callbacks(_) | Loss::Tasks(_));
-        if is_work && self.has_unserved_successor(&Key::new(&id)) {
+        if is_work && self.has_unserved_instance(&Key::new(&id)) {
             return;
         }
 
@@ -49,9 +49,10 @@ impl Hub {
         }
     }
 
-    fn has_unserved_successor(&self, key: &Key) -> bool {
+    fn has_unserved_instance(&self, key: &Key) -> bool {
         let Some(row) = self.site.registry.own_row(key) else { return false };
-        self.trials.is_on_trial(row.sequence) || self.migrations.is_standby(row.sequence)
+        let local = self.site.supervisor.get(row.sequence);
+        row.state != RowState::Running && local.is_some_and(|local| !local.has_ceased_to_serve)
     }
 
     /// Takes the losses that the parts have found in this step.

@@ -118,7 +118,7 @@ impl Hub {
                 step.fx
                     .push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
             }
-            HubMessage::Depositing => self.placement.note_depositor(&mut self.work, &from),
+            HubMessage::Depositing => self.member_deposits(step, &from),
             HubMessage::LeaveAccount(account) => {
                 step.fx
                     .push(Effect::PeerLoss { hub: step.hub.clone(), node: from.node, account });

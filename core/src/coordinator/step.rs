@@ -165,7 +165,7 @@ impl Hub {
         self.complete_view(step);
         self.report_history(step);
         self.migrations.advance_recovery(step, &self.site, &mut self.work);
-        self.share_recovery(step);
+        self.share_keeping(step);
         self.site.membership.review_readiness(step.now);
 
         // After readiness, which the choice of settings reads.

@@ -5,7 +5,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
-use crate::config::HubConfig;
+use crate::config::{HubConfig, limits};
 use crate::migration::outgoing::has_stale_token;
 use crate::migration::{
     Beginning, HandoverAction, Header, MAX_KEPT_BYTES, MAX_TOTAL_STATE_BYTES, Migrations, Offer, Source, Stage, Taker,
@@ -125,6 +125,10 @@ impl Migrations {
             let header = Header { from: member, source: *source, to: sequence, attempt: transfer.attempt };
             step.send(member, header.answer(&taker.key, HandoverStep::Keeps));
         }
+    }
+
+    pub(super) fn may_lack_room_for_deposit(&self) -> bool {
+        self.sources.kept_bytes() > MAX_KEPT_BYTES - limits::STATE
     }
 
     /// Whether a holder may receive its state now. If the link alone lacks room, the offer is taken up again.

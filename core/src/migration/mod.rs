@@ -351,6 +351,10 @@ impl Migrations {
         }
     }
 
+    pub(crate) fn standbys(&self) -> impl Iterator<Item = u64> {
+        self.takers.sequences().filter(|sequence| self.is_standby(*sequence))
+    }
+
     pub(crate) fn is_standby(&self, sequence: u64) -> bool {
         self.taker(sequence).is_some_and(|taker| taker.is_standby)
     }

@@ -16,7 +16,7 @@ use crate::site::Site;
 use crate::step::work::Work;
 use crate::time::{Time, earlier};
 use crate::util::small_map::SmallMap;
-use crate::wire::protocol::{Phase, Recovery};
+use crate::wire::protocol::{Keeping, Phase};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Outage {
@@ -81,8 +81,11 @@ fn unclaimed_start(site: &Site, key: &Key) -> Option<Dot> {
 }
 
 impl Migrations {
-    pub(crate) fn recovery(&self) -> Recovery {
-        Recovery { awaits_return: self.outage.is_ongoing() }
+    pub(crate) fn keeping(&self) -> Keeping {
+        Keeping {
+            awaits_return: self.outage.is_ongoing(),
+            is_full: self.may_lack_room_for_deposit(),
+        }
     }
 
     /// Whether this newcomer delays the child's start, because the other members wait.

@@ -27,11 +27,18 @@ impl Site {
 
 impl Placement {
     /// Records that a leaving member deposits its states. A leave is never taken back, so the fact cannot get stale.
-    pub(crate) fn note_depositor(&mut self, work: &mut Work, member: &Member) {
+    /// Returns whether the fact is new.
+    pub(crate) fn note_depositor(&mut self, work: &mut Work, member: &Member) -> bool {
         let before = self.depositors.insert(member.node.clone(), member.clone());
-        if before.as_ref() != Some(member) {
+        let is_news = before.as_ref() != Some(member);
+        if is_news {
             work.reconcile_all();
         }
+        is_news
+    }
+
+    pub(crate) fn is_depositor(&self, site: &Site, node: &NodeId) -> bool {
+        self.depositors.get(node).is_some_and(|member| site.view.has_member(member))
     }
 
     pub(crate) fn forget_depositor(&mut self, node: &NodeId) {
@@ -53,12 +60,8 @@ impl Placement {
         }
 
         let from = only_state(claims).filter(|claim| site.view.is_leaving(claim.node))?;
-        let is_depositor = self
-            .depositors
-            .get(from.node)
-            .is_some_and(|member| site.view.has_member(member));
         let is_unowned = wanted.owners.is_empty() && from.is_current_in(Kept);
-        if !(is_depositor || is_unowned) || site.protocol() < DEPOSITS_SINCE {
+        if !(self.is_depositor(site, from.node) || is_unowned) || site.protocol() < DEPOSITS_SINCE {
             return None;
         }
 
@@ -91,8 +94,8 @@ impl Placement {
         (is_eligible && self.fitness(site, keeper, key).reads_spec()).then_some(keeper)
     }
 
-    /// Any member that stays will do. One that has a standby comes first, since that standby may have the state
-    /// already, and its end may take a whole `stop_timeout`. Next come those that save the state a further move.
+    /// Any member that stays and has room will do. One that has a standby comes first, since that standby may have the
+    /// state already. Next come those that save the state a further move.
     fn choose_keeper<'a>(
         &self,
         site: &'a Site,
@@ -107,6 +110,7 @@ impl Placement {
             let may_run = seat.has_share() && !seat.attributes.cordoned && self.fitness(site, node, key).reads_spec();
             let spread = stable_hash(node.as_str().as_bytes()).wrapping_mul(key.hash | 1);
             (
+                !self.refusals.is_full(site, node),
                 standby.map(|claim| claim.stamp.state == Standby),
                 targets.contains(node),
                 may_run,

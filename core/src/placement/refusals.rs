@@ -16,7 +16,7 @@ use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::outbox::Outbox;
 use crate::step::work::{Job, Work};
-use crate::wire::protocol::{KnownKinds, Phase, Recovery, Refusal, Refusals};
+use crate::wire::protocol::{Keeping, KnownKinds, Phase, Refusal, Refusals};
 
 /// A node with more kinds announces none, so that the fact fits a frame.
 const MAX_KNOWN_KINDS: usize = 1_024;
@@ -62,6 +62,10 @@ impl AllRefusals {
             .filter_map(move |node| self.of_kind(site, node, kind))
     }
 
+    pub(super) fn is_full(&self, site: &Site, node: &NodeId) -> bool {
+        self.of(site, node).is_some_and(|refusals| refusals.keeping.is_full)
+    }
+
     pub(super) fn lacks(&self, site: &Site, node: &NodeId, kind: &Kind) -> bool {
         self.of(site, node).is_some_and(|refusals| refusals.lacks(kind))
     }
@@ -101,7 +105,8 @@ fn queue_differences(work: &mut Work, before: &Refusals, after: &Refusals) {
         refused.map(|id| (id, false)).chain(retried.map(|id| (id, true))).collect()
     }
 
-    if before.known != after.known || !before.whole_kinds().eq(after.whole_kinds()) {
+    let has_other_room = before.keeping.is_full != after.keeping.is_full;
+    if has_other_room || before.known != after.known || !before.whole_kinds().eq(after.whole_kinds()) {
         return work.reconcile_all();
     }
 
@@ -149,18 +154,21 @@ impl Placement {
         self.refusals.own = after;
     }
 
-    pub(crate) fn announce_recovery(&mut self, outbox: &mut Outbox, recovery: Recovery) {
-        if self.refusals.own.recovery != recovery {
-            let own = Arc::make_mut(&mut self.refusals.own);
-            own.version += 1;
-            own.recovery = recovery;
-            outbox.set_refusals(self.refusals.own.clone());
+    pub(crate) fn announce_keeping(&mut self, outbox: &mut Outbox, work: &mut Work, keeping: Keeping) {
+        let before = &self.refusals.own;
+        if before.keeping == keeping {
+            return;
         }
+
+        let after = Arc::new(Refusals { version: before.version + 1, keeping, ..Refusals::clone(before) });
+        queue_differences(work, before, &after);
+        outbox.set_refusals(after.clone());
+        self.refusals.own = after;
     }
 
     pub(crate) fn has_peer_that_awaits_return(&self, site: &Site) -> bool {
         let mut refusals = self.refusals.peers.keys().filter_map(|node| self.refusals.of(site, node));
-        refusals.any(|refusals| refusals.recovery.awaits_return)
+        refusals.any(|refusals| refusals.keeping.awaits_return)
     }
 
     /// Adds this node's refusals to the opening of a stream.

@@ -14,7 +14,7 @@ use core::ops::RangeInclusive;
 use smol_str::format_smolstr;
 
 use crate::config::ConfigError;
-use crate::wire::protocol::{Act, Batch, HandoverStep, HubMessage, Message, Recovery, WireFailure};
+use crate::wire::protocol::{Act, Batch, HandoverStep, HubMessage, Keeping, Message, WireFailure};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 10;
@@ -23,7 +23,7 @@ pub const PROTOCOL: u16 = 10;
 pub(crate) const OLDEST: u16 = 9;
 
 /// The first version in which a leaving node can deposit its states, and in which a batch has a list of waiting states
-/// and its sender's recovery.
+/// and the facts of its sender's kept states.
 pub(crate) const DEPOSITS_SINCE: u16 = 10;
 
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
@@ -143,7 +143,7 @@ impl Batch {
         let mut batch = self.clone();
         batch.deposits.clear();
         if let Some(refusals) = &mut batch.refusals {
-            Arc::make_mut(refusals).recovery = Recovery::default();
+            Arc::make_mut(refusals).keeping = Keeping::default();
         }
         batch.grants.retain(|grant| grant.act != Some(Act::Hold));
         for WireFailure { id, dot, reason } in core::mem::take(&mut batch.waiting) {

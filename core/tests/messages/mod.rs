@@ -6,9 +6,9 @@ use bytes::Bytes;
 use process_hub_core::driver::{LoadSample, StateUse, StopReason};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
-    Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage, Known,
-    KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Recovery, Refusal, Refusals, RowState, Snapshot, Stamp,
-    Standing, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
+    Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage, Keeping, Known,
+    KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Refusal, Refusals, RowState, Snapshot, Stamp, Standing,
+    VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
     WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireMetadata, WireRow,
     WireSeen, WireStop, WireTrace,
 };
@@ -167,7 +167,7 @@ fn refusals() -> Batch {
         version: 300,
         known: Some(KnownKinds(vec![kind])),
         failed: vec![refusal],
-        recovery: Recovery::default(),
+        keeping: Keeping::default(),
     };
     Batch { refusals: Some(Arc::new(refusals)), metadata: metadata(), ..failing() }
 }

@@ -6,8 +6,8 @@ use fuzz_bodies::frame_codec;
 use fuzz_bodies::wire_decode;
 use process_hub_core::config::limits;
 use process_hub_core::internals::{
-    Batch, HubMessage, Message, Recovery, Refusals, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode,
-    encode, encode_in,
+    Batch, HubMessage, Keeping, Message, Refusals, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode, encode,
+    encode_in,
 };
 use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, VERSIONS, write_frame};
 use proptest::prelude::*;
@@ -73,17 +73,17 @@ fn previous_version_gets_waiting_states_but_no_deposits() {
 }
 
 #[test]
-fn previous_version_gets_refusals_without_the_recovery() {
-    let message = |recovery: Recovery| {
-        let refusals = Refusals { version: 2, recovery, ..Refusals::default() };
+fn previous_version_gets_refusals_without_the_facts_of_kept_states() {
+    let message = |keeping: Keeping| {
+        let refusals = Refusals { version: 2, keeping, ..Refusals::default() };
         let batch = Batch { refusals: Some(refusals.into()), ..Batch::default() };
         Message::Hub { hub: hub(), body: HubMessage::Batch { epoch: 1, number: 2, batch: batch.into() } }
     };
-    let recovery = Recovery { awaits_return: true };
+    let keeping = Keeping { awaits_return: true, is_full: true };
 
-    for (version, expected) in [(*VERSIONS.start(), Recovery::default()), (*VERSIONS.end(), recovery)] {
+    for (version, expected) in [(*VERSIONS.start(), Keeping::default()), (*VERSIONS.end(), keeping)] {
         let mut bytes = Vec::new();
-        encode_in(version, &message(recovery), &mut bytes).unwrap();
+        encode_in(version, &message(keeping), &mut bytes).unwrap();
         assert_eq!(decode(&bytes), Ok(message(expected)));
     }
 }

@@ -128,6 +128,9 @@ pub enum Effect {
     /// Stop an instance, even one that is still starting. Answer within `deadline` with
     /// [`crate::driver::ChildEvent::Exited`], or with `StartFailed` if it never came up. Abandon an instance that
     /// misses the deadline and report it as `Killed`.
+    ///
+    /// A further `Stop` for the same instance only shortens its deadline. A leave needs that to get past a successor that
+    /// hangs.
     Stop {
         /// Its hub.
         hub: HubId,

@@ -34,9 +34,21 @@ pub(crate) struct LocalInstance {
     pub(crate) is_kept_state: bool,
     /// The instance has not started yet, because it waits for a back-off to end.
     pub(crate) awaits_backoff: bool,
+    /// The instance has served, and no longer does.
+    pub(crate) has_ceased_to_serve: bool,
 }
 
 impl LocalInstance {
+    fn new(key: Key) -> Self {
+        Self {
+            key,
+            stop_reason: None,
+            is_kept_state: false,
+            awaits_backoff: false,
+            has_ceased_to_serve: false,
+        }
+    }
+
     /// Whether this entry is only a kept state or a pending restart, for which the driver runs nothing.
     pub(crate) fn is_placeholder(&self) -> bool {
         self.is_kept_state || self.awaits_backoff
@@ -86,10 +98,7 @@ impl Supervisor {
     /// Adds a starting instance, and returns its new, unique sequence.
     pub(crate) fn add(&mut self, key: Key) -> u64 {
         self.sequence += 1;
-        self.instances.insert(
-            self.sequence,
-            LocalInstance { key, stop_reason: None, is_kept_state: false, awaits_backoff: false },
-        );
+        self.instances.insert(self.sequence, LocalInstance::new(key));
         self.starting.insert(self.sequence);
         self.sequence
     }
@@ -97,10 +106,8 @@ impl Supervisor {
     /// Like [`Supervisor::add`], for an instance that starts later.
     pub(crate) fn reserve(&mut self, key: Key) -> u64 {
         self.sequence += 1;
-        self.instances.insert(
-            self.sequence,
-            LocalInstance { key, stop_reason: None, is_kept_state: false, awaits_backoff: true },
-        );
+        self.instances
+            .insert(self.sequence, LocalInstance { awaits_backoff: true, ..LocalInstance::new(key) });
         self.placeholder_count += 1;
         self.sequence
     }
@@ -136,6 +143,12 @@ impl Supervisor {
                 true
             }
             _ => false,
+        }
+    }
+
+    pub(crate) fn note_end_of_service(&mut self, sequence: u64) {
+        if let Some(local) = self.instances.get_mut(&sequence) {
+            local.has_ceased_to_serve = true;
         }
     }
 

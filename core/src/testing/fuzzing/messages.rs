@@ -14,7 +14,7 @@ use crate::spec::MetaValue;
 use crate::wire::codec::encode;
 use crate::wire::protocol::{
     Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage,
-    Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Recovery, Refusal, Refusals, RowState,
+    Keeping, Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Refusal, Refusals, RowState,
     Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast,
     WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireMetadata,
     WireRow, WireSeen, WireStop, WireTerms,
@@ -477,7 +477,7 @@ impl Draw<'_> {
             version: self.number(),
             known: self.coin().then(|| KnownKinds(self.some(kind))),
             failed: self.some(refusal),
-            recovery: Recovery::default(),
+            keeping: Keeping::default(),
         }
     }
 }

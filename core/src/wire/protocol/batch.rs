@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    Attributes, Mark, Pause, Phase, Recovery, Refusals, WireAssign, WireEntry, WireFailure, WireGone, WireGrant,
+    Attributes, Keeping, Mark, Pause, Phase, Refusals, WireAssign, WireEntry, WireFailure, WireGone, WireGrant,
     WireMetadata, WireRow, WireStop,
 };
 use crate::id::{Member, NodeId};
@@ -152,11 +152,11 @@ impl Batch {
 
     /// Whether the batch uses a field that [`Tail::Version10`] is the first to have.
     pub(crate) fn needs_version_10(&self) -> bool {
-        !self.deposits.is_empty() || !self.waiting.is_empty() || self.recovery() != Recovery::default()
+        !self.deposits.is_empty() || !self.waiting.is_empty() || self.keeping() != Keeping::default()
     }
 
-    fn recovery(&self) -> Recovery {
-        self.refusals.as_ref().map(|refusals| refusals.recovery).unwrap_or_default()
+    fn keeping(&self) -> Keeping {
+        self.refusals.as_ref().map(|refusals| refusals.keeping).unwrap_or_default()
     }
 
     /// Whether the batch uses a field that [`Tail::Version5`] is the first to have.
@@ -227,7 +227,7 @@ struct Tail10 {
     deposits: Vec<u64>,
     #[serde(with = "bounded::list")]
     waiting: Vec<WireFailure>,
-    recovery: Recovery,
+    keeping: Keeping,
 }
 
 impl Serialize for Batch {
@@ -249,7 +249,7 @@ impl Serialize for Batch {
                 refusals: self.refusals.clone(),
                 deposits: self.deposits.clone(),
                 waiting: self.waiting.clone(),
-                recovery: self.recovery(),
+                keeping: self.keeping(),
             })),
             (pause, ..) if !self.metadata.is_empty() || self.refusals.is_some() => {
                 let prompt = self.prompt.clone();
@@ -308,10 +308,10 @@ impl<'de> Deserialize<'de> for Batch {
                     mut refusals,
                     deposits,
                     waiting,
-                    recovery,
+                    keeping,
                 } = *tail;
                 if let Some(refusals) = &mut refusals {
-                    Arc::make_mut(refusals).recovery = recovery;
+                    Arc::make_mut(refusals).keeping = keeping;
                 }
 
                 let batch = Batch { pause, grants, unreadable, prompt, acks, failing, metadata, refusals, ..batch };

@@ -50,7 +50,7 @@ pub(crate) use mail::CallRef;
 pub use mail::{CallTerms, Form, MailRequest, Wait, WireCast};
 pub use member::Phase;
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
-pub use refusals::{KnownKinds, Recovery, Refusal, Refusals};
+pub use refusals::{Keeping, KnownKinds, Refusal, Refusals};
 pub use seen::{WireContext, WireLife, WireSeen};
 pub(crate) use start::Decision;
 pub use terms::WireTerms;

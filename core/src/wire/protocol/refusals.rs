@@ -20,14 +20,16 @@ pub struct Refusals {
     pub failed: Vec<Refusal>,
     /// The batch's tail carries this.
     #[serde(skip)]
-    pub recovery: Recovery,
+    pub keeping: Keeping,
 }
 
-/// A member's recovery from a lock.
+/// What homes must know of a member's kept states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Recovery {
+pub struct Keeping {
     /// The member waits for others to return with their states, so no home should start their children.
     pub awaits_return: bool,
+    /// The member may lack the memory for a further deposit.
+    pub is_full: bool,
 }
 
 /// A member's kinds, sorted.

@@ -276,7 +276,8 @@ impl Children {
         let gives_up = roll.coin();
         let takes = roll.span(20, 5_000).min(deadline);
         match it.stage {
-            Stage::Stopping => return,
+            // A further order only shortens the deadline.
+            Stage::Stopping => return it.schedule(cx, deadline, ChildStep::Killed),
             Stage::Starting if gives_up => it.schedule(cx, takes, ChildStep::GiveUp),
             Stage::Starting => {
                 it.is_stop_requested = true;

@@ -363,17 +363,23 @@ impl Children {
 
         self.close_route(hub, sequence);
         let Some(instance) = self.instance(hub, sequence) else { return };
-        if instance.stop_deadlines.is_none() {
-            // Even a short deadline leaves three quarters of its time for the child's `stop`.
-            let margin = KILL_MARGIN.min(within / 4);
-            let kill_at = now + (within - margin);
-            instance.stop_deadlines = Some(StopDeadlines { next_at: kill_at, abandon_at: now + within });
-            instance.is_moving = matches!(why, StopReason::Moved | StopReason::Leaving);
 
+        // Even a short deadline leaves three quarters of its time for the child's `stop`.
+        let margin = KILL_MARGIN.min(within / 4);
+        let kill_at = now + (within - margin);
+        if instance.stop_deadlines.is_some_and(|earlier| earlier.next_at <= kill_at) {
+            return;
+        }
+
+        let deadlines = StopDeadlines { next_at: kill_at, abandon_at: now + within };
+        if let Some(earlier) = instance.stop_deadlines.replace(deadlines) {
+            self.deadlines.remove(&(earlier.next_at, hub.clone(), sequence));
+        } else {
+            instance.is_moving = matches!(why, StopReason::Moved | StopReason::Leaving);
             let waker = instance.mailbox.stop(why);
             self.wakeups.wake(waker);
-            self.deadlines.insert((kill_at, hub.clone(), sequence), id);
         }
+        self.deadlines.insert((kill_at, hub.clone(), sequence), id);
     }
 
     /// The counter of an instance's fencing token, if the instance has started and was not asked to stop.

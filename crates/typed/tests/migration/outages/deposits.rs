@@ -120,13 +120,64 @@ async fn hanging_successors_do_not_hold_up_deposits() {
             *cluster.world.ballast.lock().unwrap() = 32 << 10;
             cluster.inject(fault(callback, Hangs).on("n1"));
 
-            // An `accept_handover` times out, and its instance is killed after `stop_timeout`.
-            let limit = if callback == Accept { 12 } else { 7 };
             let (_, time) = cluster.stop("n2").await;
-            assert!(time < seconds(limit), "{swap:?} {callback:?} {time:?}");
+            assert!(time < seconds(7), "{swap:?} {callback:?} {time:?}");
             cluster.assert_recovery().await;
         }
     }
+}
+
+/// The standbys of a join fail, and their `stop` hangs, just before the leave begins.
+#[tokio::test(start_paused = true)]
+async fn standbys_that_are_slow_to_end_do_not_outlast_a_short_leave() {
+    for swap in [hot(), cold()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1"], 2 * ROOMS).await;
+        cluster.inject(fault(Accept, Fails).on("n2"));
+        cluster.inject(fault(Stop, Hangs).on("n2"));
+        cluster.join("n2").await;
+        cluster.first(Stop, "n2").await;
+
+        assert_eq!(cluster.leave("n1", seconds(3)).await, 0, "{swap:?}");
+        cluster.assert_recovery().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_start_that_is_cut_off_fails_no_leave() {
+    for timeout in [seconds(2), TIMEOUT] {
+        let mut cluster = Cluster::new(cold(), &["n1", "n2"], 0).await;
+        cluster.inject(fault(Start, Hangs).on("n2"));
+
+        let hub = cluster.hub("n1").clone();
+        let specs = (0..12).map(|number| ChildSpec::of::<Room>(format!("room{number}").as_str(), ()).unwrap());
+        tokio::spawn(async move { hub.start_children(specs).await });
+        let room = cluster.first(Start, "n2").await;
+
+        let (leaver, _) = cluster.nodes.remove("n2").unwrap();
+        assert_eq!(leave_without_signals(&leaver, timeout).await, Ok(()), "{timeout:?}");
+        assert_eq!(cluster.room(&room).call(1).await, Ok(1));
+    }
+}
+
+/// All rooms belong to one node, which has memory for only 17 of their states.
+#[tokio::test(start_paused = true)]
+#[ignore = "long"]
+async fn another_member_takes_the_deposits_for_which_a_keeper_has_no_room() {
+    let mut cluster = Cluster::new(cold(), &["n1"], 20).await;
+    cluster.hub("n1").operator().pause().await.unwrap();
+    cluster.join("n2").await;
+    cluster.join("n3").await.operator().cordon().await.unwrap();
+    sleep(seconds(5)).await;
+
+    *cluster.world.ballast.lock().unwrap() = 60 << 20;
+    cluster.inject(fault(Start, Fails));
+    let (account, _) = cluster.stop("n1").await;
+    assert_eq!(account.keepers().len(), 2, "{account}");
+
+    *cluster.world.ballast.lock().unwrap() = 0;
+    cluster.heal();
+    sleep(MINUTE).await;
+    assert_eq!(cluster.lost_rooms().await, 0);
 }
 
 #[tokio::test(start_paused = true)]
@@ -192,6 +243,30 @@ async fn a_bad_keeper_passes_its_states_on() {
         sleep(seconds(20)).await;
         assert_eq!(cluster.lost_rooms().await, 0, "{swap:?}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keepers_pause_ends_when_the_state_moves_on() {
+    let mut cluster = Cluster::new(cold(), &["n1", "n2"], 1).await;
+    let (owner, keeper) = if cluster.rooms_on("n1").is_empty() {
+        ("n2", "n1")
+    } else {
+        ("n1", "n2")
+    };
+    cluster.inject(fault(Start, Fails));
+    cluster.stop(owner).await;
+
+    // By then the keeper pauses for 8 s after each try.
+    sleep(seconds(30)).await;
+    cluster.take_diary(Start, keeper);
+    cluster.first(Start, keeper).await;
+    cluster.heal();
+    cluster.join(owner).await;
+    until("the room serves", || cluster.rooms_on(owner).len() == 1).await;
+
+    let (_, time) = cluster.stop(owner).await;
+    assert!(time < seconds(3), "{time:?}");
+    cluster.assert_recovery().await;
 }
 
 #[tokio::test(start_paused = true)]
