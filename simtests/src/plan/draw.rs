@@ -149,6 +149,7 @@ impl Plan {
             slow_states: rate(StateSlow) / 2,
             state_stale: if self.point.has(StateSlow) { percent(50) } else { 0 },
             serving_time: 0,
+            lacks_merge: false,
             state_len: 0,
             adopt_refused: rate(StateRefused),
             adopt_hangs: rate(StateHangs),

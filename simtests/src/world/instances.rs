@@ -62,6 +62,13 @@ impl World {
             .is_some()
     }
 
+    /// Ends the idle time of a child's instance now.
+    pub(crate) fn report_idle(&mut self, host: HostId, id: &ChildId) {
+        if let Some(sequence) = self.hosts[host].children.sequence_of(id) {
+            self.send_child_event(host, sequence, ChildEvent::Idle);
+        }
+    }
+
     pub(super) fn child_step(&mut self, host: HostId, sequence: u64, step: ChildStep) {
         if self.strike_callback(host, sequence, step) {
             return;

@@ -2,6 +2,7 @@
 
 mod budget;
 mod full_mailboxes;
+mod heals;
 mod locks;
 mod mail;
 mod migration;

@@ -14,6 +14,7 @@
 //! ```
 
 mod counts;
+mod heals;
 mod homes;
 mod load;
 mod moves;

@@ -130,6 +130,7 @@ impl Instance {
         let roll = self.roll(cx, Occasion::Take);
         let refuses = cx.dice.occurs(&roll, QuirkKind::TakeRefused, cx.child_faults.adopt_refused);
         let (state, merge) = self.incoming_state.take()?;
+        let refuses = refuses || merge && cx.child_faults.lacks_merge;
         let Some((state, operations)) = SimState::decode(&state).filter(|_| !refuses) else {
             cx.count("take_refused");
             return Some(Outcome::Event(ChildEvent::StateTaken { result: Err("told to refuse".into()) }));

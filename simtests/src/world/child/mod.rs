@@ -66,6 +66,8 @@ pub(crate) struct ChildFaults {
     /// No rates: the least time of every `begin_serving`, in microseconds, and the least size of every state.
     pub(crate) serving_time: u64,
     pub(crate) state_len: u64,
+    /// No rate: the children have no `merge`.
+    pub(crate) lacks_merge: bool,
     /// A hook handler sends a request while it handles the event.
     pub(crate) hook_requests: u32,
     /// The driver delays an instance's event, and all later child events on that host.
@@ -176,6 +178,15 @@ impl Children {
 
     pub(crate) fn count(&self) -> usize {
         self.instances.len()
+    }
+
+    pub(crate) fn sequence_of(&self, id: &ChildId) -> Option<u64> {
+        self.instances.values().find(|it| it.id == *id).map(|it| it.sequence)
+    }
+
+    /// The operations that went into the state of a child's instance.
+    pub(crate) fn operations_of(&self, id: &ChildId) -> &[u64] {
+        self.instances.values().find(|it| it.id == *id).map_or(&[], |it| &it.operations)
     }
 
     fn up(&mut self, sequence: u64) -> Option<&mut Instance> {
