@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{Effect, StopReason};
+use process_hub_core::driver::{ChildEvent, Effect, Input, StopReason};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
 
@@ -16,12 +16,15 @@ use crate::base::HostId;
 /// a loss of quorum. Another copy must then adopt that state, or the node must report the failure.
 ///
 /// A state may be lost if its node dies, or its child is stopped or declared again. Except under `Divergence`, it may
-/// also be dropped in favour of a copy that came up independently.
+/// also be dropped in favour of a copy that came up independently. A state that holds no operation is no
+/// loss if a serving copy refuses to merge it.
 #[derive(Debug, Default)]
 pub(super) struct StateArrives {
     /// Copies that have ended and whose state has not been adopted.
     unadopted_states: BTreeMap<Key, ChildId>,
     adopted: BTreeSet<Key>,
+    /// Copies whose states hold an operation.
+    changed: BTreeSet<Key>,
     /// Copies whose nodes have reported a failure since they last began to serve.
     failure_reported: BTreeSet<Key>,
     /// Running copies that were asked for their states since they last began to serve.
@@ -42,13 +45,20 @@ impl Oracle for StateArrives {
     }
 
     fn wants(&self) -> u32 {
-        let of_copies = kind::MOVE | kind::SERVING | kind::ENDED | kind::CHILD_EFFECT;
+        let of_copies =
+            kind::MOVE | kind::SERVING | kind::ENDED | kind::CHILD_EFFECT | kind::CHILD_EVENT | kind::APPLIED;
         let of_relays = kind::SENT | kind::MESSAGE | kind::OTHER_INPUT;
         of_copies | of_relays | kind::HOOK | kind::ROW | kind::DIED | kind::PHASE
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         self.offers.see(seen, verdict);
+        if let Seen::Applied { host, sequence, .. } | Seen::StateAdopted { host, sequence, operations: [_, ..], .. } =
+            *seen
+        {
+            self.changed.insert((host, truth.hosts[host].incarnation, sequence));
+        }
+
         if !truth.bounds.all_hand_over {
             self.unadopted_states.clear();
             return;
@@ -105,6 +115,14 @@ impl Oracle for StateArrives {
             Seen::StateAdopted { state, .. } => {
                 self.adopted.insert(state.source);
                 self.unadopted_states.remove(&state.source);
+            }
+            Seen::Input {
+                host,
+                input: Input::Child { sequence, event: ChildEvent::StateTaken { result: Err(_) }, .. },
+            } => {
+                let Some(survivor) = truth.instance(host, *sequence).filter(|it| it.up_at.is_some()) else { return };
+                self.unadopted_states
+                    .retain(|key, id| *id != survivor.id || self.changed.contains(key));
             }
             Seen::Died { host } => self.forget(host, None),
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
