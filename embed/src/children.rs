@@ -75,13 +75,23 @@ pub trait Children {
     /// The move is aborted, and the child goes on where it was. This node refuses the kind until a later try succeeds.
     fn load(&mut self, child: &mut Self::Child, state: &[u8]) -> Result<(), BoxError>;
 
-    /// Offers a child the state of a duplicate, which has run on the other side of a partition. By default that state
-    /// is dropped.
+    /// Offers a child the state of a duplicate, which has run on the other side of a partition. By default only an
+    /// empty state is accepted.
     ///
     /// # Errors
-    /// The state is refused.
-    fn merge(&mut self, _child: &mut Self::Child, _state: &[u8]) -> Result<(), BoxError> {
-        Ok(())
+    /// The state is lost. That is reported, unless no caller has changed the state.
+    fn merge(&mut self, _child: &mut Self::Child, state: &[u8]) -> Result<(), BoxError> {
+        if state.is_empty() {
+            Ok(())
+        } else {
+            Err("the children have no `merge` for the state of a duplicate".into())
+        }
+    }
+
+    /// Whether handling this message leaves the child's state as it is. When a partition or a stall ends, a copy that
+    /// has only been read does not replace the copy with the child's history. By default each message is a change.
+    fn only_reads(&mut self, _child: &Self::Child, _message: &[u8]) -> bool {
+        false
     }
 
     /// The child begins to handle messages, goes on after a failed move, or has a new role.

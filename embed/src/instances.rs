@@ -18,7 +18,7 @@ use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{Node, Time, invariant};
+use process_hub_core::{Hub, Node, Time, invariant};
 use smol_str::SmolStr;
 
 use crate::watches::{WatchChanges, Watches};
@@ -68,6 +68,9 @@ struct Running<C> {
     is_scheduled: bool,
     /// How often the idle timer has fired since the last message.
     idle_checks: u8,
+    /// The hub's change round at the last delivery, and the round in which the instance has last reported a change.
+    round: u16,
+    reported_round: u16,
 }
 
 /// The timers of the instances that have an idle time.
@@ -225,7 +228,8 @@ impl<C> Instances<C> {
             Effect::Trace(trace) => self.trace = Some(trace),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
                 let message = Queued::new(call, payload, self.trace.take());
-                self.deliver(children, (hub, sequence), message);
+                let round = node.hub(&hub).map_or(0, Hub::change_round);
+                self.deliver(children, (hub, sequence), message, round);
             }
             Effect::SampleLoad { hub } => {
                 let children = u32::try_from(self.all.len()).unwrap_or(u32::MAX);
@@ -269,6 +273,14 @@ impl<C> Instances<C> {
             let Some(message) = running.mailbox.pop_front_if(|_| running.serves) else { continue };
             handled += 1;
             running.idle_checks = 0;
+
+            let is_new_round = running.round != 0 && running.round != running.reported_round;
+            if is_new_round && !children.only_reads(&running.child, &message.payload) {
+                running.reported_round = running.round;
+                let (hub, sequence) = key.clone();
+                self.inputs
+                    .push_back(Input::Child { hub, sequence, event: ChildEvent::Changed });
+            }
 
             let result = children.handle(&mut running.child, &message.payload);
             let is_undecodable = result.as_ref().is_err_and(|error| error.is::<Undecodable>());
@@ -408,6 +420,8 @@ impl<C> Instances<C> {
             mailbox: VecDeque::new(),
             is_scheduled: false,
             idle_checks: 0,
+            round: 0,
+            reported_round: 0,
         };
 
         let replaced = self.all.insert(key.clone(), running);
@@ -453,8 +467,10 @@ impl<C> Instances<C> {
         }
     }
 
-    fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: Queued) {
+    fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: Queued, round: u16) {
         let Some(running) = self.all.get_mut(&key) else { return self.return_undeliverable(key, message) };
+        running.round = round;
+
         let capacity = children.mailbox_capacity(&running.child).unwrap_or(self.capacity);
         let usage = Usage { queued: running.mailbox.len(), capacity };
         let wait = self.room_waits.get_mut(&key).map(|(wait, _)| wait);

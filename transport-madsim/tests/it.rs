@@ -24,6 +24,8 @@ mod floods;
 #[cfg(madsim)]
 mod guarantees;
 #[cfg(madsim)]
+mod heals;
+#[cfg(madsim)]
 mod inbox;
 #[cfg(madsim)]
 mod manual_patterns;

@@ -45,6 +45,10 @@ impl Child for Counter {
         Count { value: self.0 }
     }
 
+    fn only_reads(message: &CounterMessage) -> bool {
+        matches!(message, CounterMessage::Get)
+    }
+
     async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
         State::of(&self.0).map(Some)
     }

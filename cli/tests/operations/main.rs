@@ -18,6 +18,7 @@ mod doctor;
 mod durable_load;
 #[cfg(target_os = "linux")]
 mod ends;
+mod heals;
 mod host;
 mod joining;
 #[cfg(target_os = "linux")]

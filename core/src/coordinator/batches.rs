@@ -1,6 +1,6 @@
 //! Receives another member's stream of changes, and applies its batches in order.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 
 use smallvec::SmallVec;
@@ -14,7 +14,7 @@ use crate::step::outbox::resolve;
 use crate::step::{Step, truncate_error};
 use crate::sync::stream::Arrival;
 use crate::sync::{Channel, receive_rumor};
-use crate::wire::protocol::{Batch, Phase, RowState, WireEntry, WireFailure, WireGrant};
+use crate::wire::protocol::{Batch, HealRank, Phase, RowState, WireEntry, WireFailure, WireGrant};
 
 /// The defect `AnswerLate` omits the acknowledgement of one batch in this many.
 const ANSWER_LATE_PERIOD: u64 = 8;
@@ -162,7 +162,8 @@ impl Hub {
         if let Some(host) = peer.and_then(|peer| peer.channel.inbound().host()) {
             let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
             let deposits: BTreeSet<u64> = batch.deposits.iter().copied().collect();
-            for row in &batch.rows {
+            let ranks: BTreeMap<u32, HealRank> = batch.ranks.iter().copied().collect();
+            for (position, row) in (0..).zip(&batch.rows) {
                 if is_behind {
                     reached!(RowBehindRumor);
                     self.site.registry.move_row_to_host(host, &Key::new(&row.id));
@@ -175,6 +176,7 @@ impl Hub {
                     let mut new = Row::new(host, dot, row.sequence, row.lineage, row.token);
                     new.role = row.role;
                     new.state = row.state;
+                    new.heal_rank = ranks.get(&position).copied();
                     new.is_deposit = deposits.contains(&row.sequence);
                     self.apply_row(step, from, Key::new(&row.id), new, restarted.contains(&row.sequence));
                 }

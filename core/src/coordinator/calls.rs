@@ -57,7 +57,14 @@ impl Hub {
     /// Whether a message that bypassed the core could overtake one that the core keeps or expects for the child.
     #[must_use]
     pub(crate) fn keeps_messages_for(&self, id: &ChildId) -> bool {
-        self.calls.has_backlog(&Key::new(id))
+        let key = Key::new(id);
+        let is_held = || {
+            self.site
+                .registry
+                .own_row(&key)
+                .is_some_and(|row| self.migrations.heal.holds(row.sequence))
+        };
+        self.calls.has_backlog(&key) || is_held()
     }
 
     /// The sequence number of the child's instance on this node, in whatever state.

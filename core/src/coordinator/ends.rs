@@ -2,10 +2,13 @@
 
 use alloc::vec::Vec;
 
+use smallvec::SmallVec;
+
 use crate::coordinator::Hub;
 use crate::driver::{Effects, ExitReason, StopReason};
 use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
 use crate::monitor::{EndReason, WatchMark};
+use crate::registry::{Dot, Key};
 use crate::site::supervision::idle_starts_to_remove;
 use crate::step::{Step, truncate_error};
 use crate::time::Time;
@@ -58,20 +61,44 @@ impl Hub {
         self.watches.abandon(step);
     }
 
+    /// Without leases a node may be cut off and not know it, so it removes a child only right after a round trip.
     pub(super) fn child_is_idle(&mut self, step: &mut Step<'_>, sequence: u64) {
-        let is_busy = self.calls.delivered_to(sequence).next().is_some()
-            || self.migrations.source(sequence).is_some()
-            || self.placement.deferrals().would_defer_move(sequence);
-        if is_busy {
-            return;
+        let is_sure = self.site.quorum().is_leased() || self.site.view.members().len() < 2;
+        if is_sure {
+            self.remove_idle(step, sequence);
+        } else if !self.calls.has_idle_probe(sequence) && self.idle_starts(step.now, sequence).is_some() {
+            let probe = self.outbox.probe(self.site.phase);
+            self.calls.add_idle_probe(sequence, probe);
         }
+    }
 
-        if let Some(key) = self.site.supervisor.key_of(sequence)
-            && !self.calls.has_backlog(&key)
-            && let Some(dots) = idle_starts_to_remove(&self.site, &key)
-        {
+    /// Removes a slice of the idle children whose probes all members have acknowledged.
+    pub(super) fn remove_confirmed_idle(&mut self, step: &mut Step<'_>) {
+        for _ in 0..self.site.config().children_per_slice() {
+            let Some(sequence) = self.calls.take_confirmed_idle(&self.site) else { return };
+            self.remove_idle(step, sequence);
+        }
+    }
+
+    fn remove_idle(&mut self, step: &mut Step<'_>, sequence: u64) {
+        if let Some((key, dots)) = self.idle_starts(step.now, sequence) {
             self.ends.note_idle_removal(&self.site, &key.id, sequence);
             self.retract_starts(step, &key, &dots);
         }
+    }
+
+    /// The child of an idle instance with its starts, if the child may be removed now.
+    fn idle_starts(&self, now: Time, sequence: u64) -> Option<(Key, SmallVec<Dot, 1>)> {
+        let key = self.site.supervisor.key_of(sequence)?;
+        let is_busy = self.calls.delivered_to(sequence).next().is_some()
+            || self.calls.has_backlog(&key)
+            || self.migrations.source(sequence).is_some()
+            || self.placement.deferrals().would_defer_move(sequence);
+        if is_busy || !self.migrations.heal.allows_idle_removal(now, &self.site, sequence) {
+            return None;
+        }
+
+        let dots = idle_starts_to_remove(&self.site, &key)?;
+        Some((key, dots))
     }
 }

@@ -56,6 +56,7 @@ impl Hub {
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, Some(spec)),
             ChildEvent::Idle => self.child_is_idle(step, sequence),
+            ChildEvent::Changed => self.child_changed(step, sequence),
             ChildEvent::MayMove => self.placement.end_notice(step, &self.site.supervisor, sequence),
             ChildEvent::State { attempt, state, queued } => {
                 self.receive_snapshot(step, sequence, attempt, state, queued)

@@ -8,6 +8,7 @@ use crate::membership::peers::peer::Peer;
 use crate::membership::{Fact, Membership, Update};
 use crate::step::Step;
 use crate::step::work::Job;
+use crate::wire::protocol::Phase;
 
 impl Hub {
     /// Changes the membership, and then acts on the facts of that change. Each method that takes an [`Update`] is
@@ -46,13 +47,17 @@ impl Hub {
             }
             Fact::PeerReset { member, inbound } => self.hide_peer_rows(&inbound, &member),
             Fact::PeerDropped(peer) => self.peer_dropped(step, &peer),
-            Fact::ViewInstalled { previous_ring, has_lost_member } => {
+            Fact::ViewInstalled { previous_ring, change } => {
                 self.view_installed(step, &previous_ring);
-                if has_lost_member {
+                self.migrations.heal.view_changed(step.now, &self.site, &change);
+                if !change.lost.is_empty() {
                     self.ends.member_down();
                 }
             }
-            Fact::EpochBegan => self.end_grants(),
+            Fact::EpochBegan => {
+                self.end_grants();
+                self.calls.cancel_idle_probes();
+            }
             Fact::Locked => self.begin_to_lock(step),
             Fact::Unlocked { in_complete_view } => {
                 self.work.lock_cursor = None;
@@ -75,6 +80,12 @@ impl Hub {
         let inbound = peer.channel.inbound();
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.lost_stream_positions.insert(member.clone(), inbound.clone());
+        }
+
+        // The view counts no leaver as lost, but one that still has instances may only be cut off.
+        let has_instances = inbound.all_hosts().any(|host| self.site.registry.host_row_count(host) > 0);
+        if has_instances && peer.phase() == Some(Phase::Leaving) {
+            self.migrations.heal.member_lost(step.now, &self.site, &member.node);
         }
 
         self.hide_peer_rows(inbound, member);

@@ -121,6 +121,8 @@ pub enum HubInput {
     },
     /// The driver has dropped this many casts to a child. See [`Input::Dropped`](crate::driver::Input::Dropped).
     Dropped(ChildId, DropCause, u64),
+    /// This node has run late. See [`SearchEvent::Stalled`](crate::driver::SearchEvent::Stalled).
+    Stalled,
 }
 
 impl HubInput {
@@ -133,7 +135,9 @@ impl HubInput {
                 matches!(request, R::Call { .. } | R::Cast { .. } | R::Send { .. })
             }
             Self::Message { body, .. } => body.as_call().is_some() || matches!(body, M::CallReply { .. }),
-            Self::Child { event, .. } => matches!(event, ChildEvent::Replied { .. } | ChildEvent::Room { .. }),
+            Self::Child { event, .. } => {
+                matches!(event, ChildEvent::Replied { .. } | ChildEvent::Room { .. } | ChildEvent::Changed)
+            }
             Self::Dropped(..) => true,
             _ => false,
         }
@@ -167,6 +171,7 @@ impl Hub {
             }
             HubInput::WishToLeave(ticket) => self.site.membership.wish_to_leave(step, ticket),
             HubInput::Linger(lingers) => self.set_lingering(lingers),
+            HubInput::Stalled => self.wake_from_stall(step),
             HubInput::Close => self.close(step),
             HubInput::Congested(member) => self.link_congested(&member),
             HubInput::Drained(member) => self.link_drained(step, &member),

@@ -159,6 +159,7 @@ impl Hub {
         self.site.supervisor.announce_starts(step, self.site.membership.config());
         self.migrations.standby_is_stopped(step.now, &self.site, key, sequence);
         self.note_losses_of_stop(key, sequence, why);
+        self.report_superseded_state(step, key, why);
 
         let was_up = self
             .site

@@ -16,6 +16,7 @@
 //! | `reconcile` | decides on each child that an input has queued |
 //! | `deposits` | the stages of a leave, and the holders of other leavers' states |
 //! | `migration`, `serving`, `instances`, `ends` | move, start and stop a local instance |
+//! | `heal` | the ranks of copies that have rivals, and the holds of their messages |
 //! | `trials` | whether this node can take the children that move here |
 //! | `rows`, `declarations` | change the registry |
 //! | `losses` | the losses of a leave |
@@ -31,6 +32,7 @@ mod ends;
 mod events;
 mod explain;
 mod facts;
+mod heal;
 mod incarnations;
 mod inputs;
 mod instances;

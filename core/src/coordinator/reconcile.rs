@@ -34,6 +34,7 @@ impl Hub {
     /// Makes the placement decision for a child if this node is its home, then carries out this node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
         self.trials.child_changed(&self.site, key);
+        self.review_rivals(step, key);
         let record = self.site.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::own_row).cloned();

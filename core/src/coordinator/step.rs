@@ -113,6 +113,8 @@ impl Hub {
         self.advance_view(step);
         // After the view, because a new node's wait for its first states begins when it is otherwise ready.
         self.review_trials(step);
+        // After the view, since a removal needs a complete one.
+        self.remove_confirmed_idle(step);
         // After the inputs, which may have completed deposits.
         self.migrations.admit_delayed_deposits(step, &self.site);
         self.reconcile_dirty(step);
@@ -163,6 +165,7 @@ impl Hub {
     /// Completes the view if possible, and does the work that waits for a complete view.
     fn advance_view(&mut self, step: &mut Step<'_>) {
         self.complete_view(step);
+        self.advance_heal();
         self.report_history(step);
         self.migrations.advance_recovery(step, &self.site, &mut self.work);
         self.share_recovery(step);

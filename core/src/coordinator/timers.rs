@@ -261,6 +261,7 @@ impl Hub {
             || self.site.presence().incarnations().has_newly_forgotten()
             || self.has_claims_to_publish()
             || self.has_metadata_work()
+            || self.calls.has_confirmed_idle(&self.site)
             || self.placement.moves().pending.has_unchecked_moves()
             || (waiting && !self.is_congested())
     }

@@ -38,6 +38,16 @@ impl Hub {
         (has_requests || leaves) && self.site.can_hasten_view()
     }
 
+    /// The members may have taken this node's children over. They answer a new epoch with their rows, and then a mark.
+    pub(super) fn wake_from_stall(&mut self, step: &mut Step<'_>) {
+        if !self.site.may_be_taken_over() {
+            return;
+        }
+
+        self.migrations.heal.node_stalled();
+        self.update_membership(step, |membership, update| membership.renew_view(update, membership.view.epoch() + 1));
+    }
+
     /// Completes the view once every member has announced that it installed it, and queues the children that the view
     /// may move.
     pub(super) fn complete_view(&mut self, step: &mut Step<'_>) {

@@ -18,4 +18,4 @@ pub(crate) mod settings;
 pub(crate) mod swim;
 pub(crate) mod view;
 
-pub(crate) use changes::{Fact, Membership, Update};
+pub(crate) use changes::{Fact, Membership, Update, ViewChange};

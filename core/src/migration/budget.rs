@@ -174,6 +174,7 @@ impl Migrations {
             Act::Replace => self.take_start_slot(sequence, until),
             _ => {}
         }
+        self.heal.copy_began(now, site, sequence);
         self.note_serving(key, sequence);
     }
 }

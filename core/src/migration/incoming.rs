@@ -10,6 +10,7 @@ use crate::config::{Partition, limits};
 use crate::driver::{Belongings, Effect, StateUse, StopReason};
 use crate::id::{ChildId, Member};
 use crate::membership::view::View;
+use crate::migration::heal::Past;
 use crate::migration::outgoing::has_stale_token;
 use crate::migration::{
     Beginning, HandoverAction, InstanceRef, MAX_RECEIVED_STATES, Migrations, Offer, ReceivedState, StateIdentity,
@@ -87,10 +88,15 @@ impl Migrations {
         let Header { source, to, attempt, .. } = header;
         let key = Key::new(id);
         let (belongings, clock_offset) = match received {
-            HandoverStep::OfferWhole { belongings, sent_at, .. } => {
+            HandoverStep::OfferWhole { belongings, sent_at, .. }
+            | HandoverStep::OfferWithPast { belongings, sent_at, .. } => {
                 (belongings, step.now.0.wrapping_sub(sent_at.0).cast_signed())
             }
             _ => ([0; 3], 0),
+        };
+        let past = match &received {
+            HandoverStep::OfferWithPast { past, .. } => self.heal.receive_past(step.now, site, past),
+            _ => Past::default(),
         };
 
         match received {
@@ -107,11 +113,13 @@ impl Migrations {
                 return self.state_offered(step, site, &key, to, offer);
             }
             HandoverStep::OfferWithId { len, checksum, why, id, includes }
-            | HandoverStep::OfferWhole { len, checksum, why, id, includes, .. } => {
+            | HandoverStep::OfferWhole { len, checksum, why, id, includes, .. }
+            | HandoverStep::OfferWithPast { len, checksum, why, id, includes, .. } => {
                 let state = StateIdentity {
                     id,
                     belongings,
                     clock_offset,
+                    past,
                     included_ids: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
                 };
                 let offer = Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state };
@@ -313,10 +321,16 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let giving = |transfer: &Transfer| matches!(transfer.stage, TransferStage::Delivering(_));
         let asked = |taker: &Taker| taker.transfer.as_ref().is_some_and(giving);
-        if self.taker(sequence).is_some_and(asked) {
-            return self.state_taken(step, site, sequence, result.map_err(truncate_error));
+        if !self.taker(sequence).is_some_and(asked) {
+            return None;
         }
-        None
+
+        // Only one state can stay. The source gets no answer, and so keeps its state for the child's next copy.
+        if result.is_err() && self.merges_better_state(site, sequence) {
+            self.end_taker(sequence);
+            return Some(HandoverAction::Stop(StopReason::Superseded));
+        }
+        self.state_taken(step, site, sequence, result.map_err(truncate_error))
     }
 
     pub(super) fn state_taken(
@@ -358,6 +372,7 @@ impl Migrations {
                 "[merge-once] a state is merged twice"
             );
             self.record_included(sequence, &state);
+            self.heal.take_past(sequence, state.past, merged);
         }
 
         if from.0 != site.me {

@@ -169,6 +169,7 @@ impl Migrations {
         let inherited = self.taker_mut(sequence).and_then(|taker| taker.inherited_state.take());
         let Some(mut left) = inherited else { return false };
         left.enter_ending_after_try();
+        self.heal.take_past(sequence, left.identity.past, false);
         self.add_source(sequence, left);
 
         let kept = self.keeps_state(site, key, sequence);

@@ -4,6 +4,7 @@
 mod budget;
 mod deposits;
 mod freshness;
+mod heal;
 mod history;
 mod incoming;
 mod indexed;
@@ -43,6 +44,7 @@ use crate::wire::protocol::HubMessage;
 use crate::time::{Time, earlier};
 use deposits::Holders;
 use freshness::FreshnessProof;
+use heal::{Heal, Past};
 pub(crate) use incoming::Header;
 pub(crate) use incoming::emit_serve;
 use leaving::Leave;
@@ -99,6 +101,8 @@ pub(crate) struct StateIdentity {
     belongings: [u64; 3],
     /// How many microseconds this node's clock is ahead of the clock that the belongings refer to.
     clock_offset: i64,
+    /// The past that came with the state's offer, or that the state had when this node took it back.
+    past: Past,
 }
 
 impl StateIdentity {
@@ -226,6 +230,7 @@ pub(crate) struct Migrations {
     included_states: BTreeMap<u64, Vec<u64>>,
     proof: FreshnessProof,
     outage: Outage,
+    pub(crate) heal: Heal,
     leave: Option<Leave>,
     holders: Holders,
     /// How many of this node's states each member has confirmed as deposits.
@@ -326,7 +331,9 @@ impl Migrations {
     }
 
     pub(crate) fn end_source(&mut self, sequence: u64) -> Option<Source> {
-        self.sources.remove(sequence)
+        let mut source = self.sources.remove(sequence)?;
+        source.identity.past = self.heal.past(sequence);
+        Some(source)
     }
 
     pub(crate) fn taker(&self, sequence: u64) -> Option<&Taker> {
@@ -371,6 +378,7 @@ impl Migrations {
         self.queued_offers.remove(&sequence);
         self.included_states.remove(&sequence);
         self.proof.forget_instance(sequence);
+        self.heal.forget_instance(sequence);
     }
 
     /// Rules out a standby as this copy's successor: it may hold an outdated state.

@@ -10,7 +10,7 @@ use crate::migration::{HandoverAction, Header, InstanceRef, Migrations, RESEND_I
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
-use crate::wire::protocol::{HandoverStep, HubMessage};
+use crate::wire::protocol::{HandoverStep, HealRank, HubMessage};
 
 /// The messages of a transfer that [`Migrations::send_chunks`] sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +36,11 @@ pub(super) fn send_step(
 /// Whether this hub merges the states of duplicate copies, and so identifies each state by an id.
 pub(super) fn merges_by_id(site: &Site) -> bool {
     site.config().partition == Partition::Divergence
+}
+
+fn is_blank(site: &Site, key: &Key) -> bool {
+    let rank = site.registry.own_row(key).and_then(|mine| mine.heal_rank);
+    rank.is_some_and(HealRank::is_blank)
 }
 
 impl Migrations {
@@ -86,10 +91,11 @@ impl Migrations {
             let kept_for = site.move_settings(&source.key).state_ttl;
             self.resend_interval().min(kept_for / 4).max(RESEND_INTERVAL)
         });
+        let past = self.heal.past_to_wire(now, site, sequence).filter(|_| merges_by_id(site));
         let Some(source) = self.source_mut(sequence) else { return };
         let parts = match wait {
-            Some(wait) => source.resend(now, wait),
-            None => source.next_messages(now),
+            Some(wait) => source.resend(now, wait, past),
+            None => source.next_messages(now, past),
         };
 
         let key = source.key.clone();
@@ -170,6 +176,8 @@ impl Migrations {
                 step.handed_over.push((to.0.node, key.id.clone()));
                 Some(HandoverAction::Release)
             }
+            // No caller has changed a blank state, so its end is no loss.
+            Err(_) if !handover && is_blank(site, &key) => Some(HandoverAction::Release),
             Err(reason) => {
                 let id = key.id.clone();
                 let node = to.0.node;

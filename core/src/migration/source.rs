@@ -14,7 +14,7 @@ use crate::hashing::stable_hash;
 use crate::id::{Member, Token};
 use crate::registry::Key;
 use crate::time::Time;
-use crate::wire::protocol::HandoverStep;
+use crate::wire::protocol::{HandoverStep, WirePast};
 
 /// The driver's last report on a copy whose snapshot takes a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -155,7 +155,7 @@ impl Source {
     }
 
     /// The next messages to send: first the offer, then chunks as far as the receiver's window allows.
-    pub(crate) fn next_messages(&mut self, now: Time) -> alloc::vec::Vec<HandoverStep> {
+    pub(crate) fn next_messages(&mut self, now: Time, past: Option<WirePast>) -> alloc::vec::Vec<HandoverStep> {
         let mut parts = alloc::vec::Vec::new();
         let Some(sending) = &mut self.sending else { return parts };
         let Some(state) = &self.state else { return parts };
@@ -164,9 +164,11 @@ impl Source {
             let len = state.len() as u64;
             let checksum = self.checksum;
             let why = sending.purpose.clone();
-            let StateIdentity { id, included_ids: includes, belongings, clock_offset } = self.identity.clone();
-            parts.push(if belongings != [0; 3] {
-                let sent_at = Time(now.0.saturating_sub_signed(clock_offset));
+            let StateIdentity { id, included_ids: includes, belongings, clock_offset, .. } = self.identity.clone();
+            let sent_at = Time(now.0.saturating_sub_signed(clock_offset));
+            parts.push(if let Some(past) = past.map(Box::new) {
+                HandoverStep::OfferWithPast { len, checksum, why, id, includes, belongings, sent_at, past }
+            } else if belongings != [0; 3] {
                 HandoverStep::OfferWhole { len, checksum, why, id, includes, belongings, sent_at }
             } else if sending.has_state_id {
                 HandoverStep::OfferWithId { len, checksum, why, id, includes }
@@ -192,7 +194,12 @@ impl Source {
     /// Resends the offer, or `Commit` if that was already sent, and schedules the next retransmission after `wait`. A
     /// receiver that knows the transfer answers with the offset that it has reached; any other receiver starts from
     /// zero.
-    pub(crate) fn resend(&mut self, now: Time, wait: Duration) -> alloc::vec::Vec<HandoverStep> {
+    pub(crate) fn resend(
+        &mut self,
+        now: Time,
+        wait: Duration,
+        past: Option<WirePast>,
+    ) -> alloc::vec::Vec<HandoverStep> {
         let Some(sending) = &mut self.sending else { return alloc::vec::Vec::new() };
         let parts = if sending.committed {
             alloc::vec![HandoverStep::Commit]
@@ -201,7 +208,7 @@ impl Source {
             sending.acked = 0;
             sending.sent = 0;
             sending.window_end = 0;
-            self.next_messages(now)
+            self.next_messages(now, past)
         };
 
         if let Some(sending) = &mut self.sending {

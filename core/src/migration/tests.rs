@@ -75,48 +75,52 @@ fn transfers_respect_the_window_and_resume() {
     let len = 2 * CHUNK + 10;
     let mut source = sending_source(len);
     assert_eq!(source.bytes_held(), len);
-    assert_eq!(summarize(&source.next_messages(at(1))), [("offer", 0, len)]);
-    assert_eq!(summarize(&source.next_messages(at(2))), [], "nothing was granted");
+    assert_eq!(summarize(&source.next_messages(at(1), None)), [("offer", 0, len)]);
+    assert_eq!(summarize(&source.next_messages(at(2), None)), [], "nothing was granted");
     assert_eq!(source.deadline(), Some(at(501)));
 
     source.acknowledged(at(3), 0, CHUNK as u64);
     assert_eq!(source.deadline(), Some(at(501)), "no bytes were acknowledged");
-    assert_eq!(summarize(&source.next_messages(at(4))), [("part", 0, CHUNK)]);
+    assert_eq!(summarize(&source.next_messages(at(4), None)), [("part", 0, CHUNK)]);
 
     source.acknowledged(at(5), CHUNK as u64, u64::MAX);
     assert_eq!(source.deadline(), Some(at(505)));
 
     source.acknowledged(at(6), 9, 9);
     assert_eq!(source.deadline(), Some(at(505)), "a late acknowledgement changes nothing");
-    assert_eq!(summarize(&source.next_messages(at(7))), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
+    assert_eq!(summarize(&source.next_messages(at(7), None)), [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)]);
     assert_eq!(
-        summarize(&source.resend(at(507), RESEND_INTERVAL)),
+        summarize(&source.resend(at(507), RESEND_INTERVAL, None)),
         [("offer", 0, len)],
         "a retry begins with the offer"
     );
 
     source.acknowledged(at(508), CHUNK as u64, u64::MAX);
     assert_eq!(
-        summarize(&source.next_messages(at(509))),
+        summarize(&source.next_messages(at(509), None)),
         [("part", CHUNK, CHUNK), ("part", 2 * CHUNK, 10)],
         "resumed"
     );
 
     source.acknowledged(at(510), u64::MAX, u64::MAX);
     assert_eq!(source.deadline(), Some(at(1_009)), "the last `Ack` does not delay the retry");
-    assert_eq!(summarize(&source.resend(at(1_010), RESEND_INTERVAL)), [("offer", 0, len)], "no `Taken` has arrived");
+    assert_eq!(
+        summarize(&source.resend(at(1_010), RESEND_INTERVAL, None)),
+        [("offer", 0, len)],
+        "no `Taken` has arrived"
+    );
 
     source.sending.as_mut().unwrap().committed = true;
     assert!(source.is_committed());
-    assert_eq!(summarize(&source.resend(at(1_508), RESEND_INTERVAL)), [("commit", 0, 0)]);
+    assert_eq!(summarize(&source.resend(at(1_508), RESEND_INTERVAL, None)), [("commit", 0, 0)]);
     assert_eq!(source.deadline(), Some(at(2_008)));
 }
 
 #[test]
 fn lost_offers_are_retransmitted() {
     let mut source = sending_source(3);
-    source.next_messages(at(0));
-    assert_eq!(summarize(&source.resend(at(500), RESEND_INTERVAL)), [("offer", 0, 3)]);
+    source.next_messages(at(0), None);
+    assert_eq!(summarize(&source.resend(at(500), RESEND_INTERVAL, None)), [("offer", 0, 3)]);
     assert!(!source.is_committed());
 
     source.stage_deadline = Some(at(600));
@@ -125,7 +129,7 @@ fn lost_offers_are_retransmitted() {
 
     source.stage = Stage::Frozen;
     source.sending.as_mut().unwrap().committed = true;
-    assert_eq!((source.bytes_held(), summarize(&source.next_messages(at(501)))), (0, vec![]));
+    assert_eq!((source.bytes_held(), summarize(&source.next_messages(at(501), None))), (0, vec![]));
 }
 
 #[test]

@@ -73,6 +73,14 @@ pub trait HubExt {
     #[must_use]
     fn has_unsent_restart(&self) -> bool;
     #[must_use]
+    fn may_be_taken_over(&self) -> bool;
+    #[must_use]
+    fn is_waking(&self) -> bool;
+    #[must_use]
+    fn holds_any_instance(&self) -> bool;
+    #[must_use]
+    fn holds_instance(&self, sequence: u64) -> bool;
+    #[must_use]
     fn keeps_messages_for(&self, id: &ChildId) -> bool;
     #[must_use]
     fn local_instance(&self, id: &ChildId) -> Option<u64>;
@@ -94,6 +102,26 @@ pub trait HubExt {
 }
 
 impl HubExt for Hub {
+    #[inline]
+    fn may_be_taken_over(&self) -> bool {
+        Hub::may_be_taken_over(self)
+    }
+
+    #[inline]
+    fn is_waking(&self) -> bool {
+        Hub::is_waking(self)
+    }
+
+    #[inline]
+    fn holds_any_instance(&self) -> bool {
+        Hub::holds_any_instance(self)
+    }
+
+    #[inline]
+    fn holds_instance(&self, sequence: u64) -> bool {
+        Hub::holds_instance(self, sequence)
+    }
+
     #[inline]
     fn has_unsent_restart(&self) -> bool {
         Hub::has_unsent_restart(self)

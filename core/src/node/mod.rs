@@ -25,7 +25,7 @@ use crate::children::monitors::list::advance_marks;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
 use crate::coordinator::{Hub, HubInput, StepScope};
 use crate::driver::{
-    ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request, SendOptions,
+    ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request, SearchEvent, SendOptions,
 };
 use crate::id::{Boot, HubId, Member, NodeId, RequestId};
 use crate::membership::disk::Disk;
@@ -148,6 +148,7 @@ impl Node {
         self.feed_search(&input);
 
         match input {
+            Input::Search(SearchEvent::Stalled) => self.step_hubs(&[HubInput::Stalled], effects),
             Input::Search(event) => self.search_event(event),
             Input::Tick => self.tick(effects),
             Input::Link(LinkEvent::Failed { reason: DialFailure::Rejected, node: Some(node), .. })

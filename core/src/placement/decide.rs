@@ -13,7 +13,7 @@ use crate::id::{Boot, NodeId};
 use crate::spec::Role;
 use crate::util::few::collect_few;
 use crate::wire::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping};
-use crate::wire::protocol::{Act, Stamp};
+use crate::wire::protocol::{Act, HealRank, Stamp};
 
 /// A short list, typically with one element for each copy of a child.
 pub(super) type ShortList<T> = SmallVec<T, 3>;
@@ -35,6 +35,8 @@ pub(super) struct Claim<'a> {
     /// The member's boot, if it started the instance before it had met another node. Such a copy loses to any copy that
     /// was not started alone, and to a copy that an older process started alone.
     pub(super) started_alone_boot: Option<Boot>,
+    /// The right of the claim's state to survive. `None` until its member has seen a rival.
+    pub(super) heal_rank: Option<HealRank>,
 }
 
 /// An order to one member from a child's home, the member that decides where the child runs.
@@ -61,6 +63,8 @@ pub(super) struct Policy {
     pub(super) hands_over: bool,
     /// The state of a surplus copy is merged into the copy that stays.
     pub(super) merges_surplus_state: bool,
+    /// Of several states, the one with the highest [`HealRank`] stays.
+    pub(super) ranks_rivals: bool,
     /// One copy is active, the others are passive.
     pub(super) one_active: bool,
     /// A new copy starts without waiting for the old one to end.
@@ -73,6 +77,10 @@ pub(super) struct Policy {
 /// is placed as wanted.
 pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], policy: Policy) -> ShortList<Grant> {
     let mut child = Planner { claims, targets, policy, grants: ShortList::new() };
+    if child.awaits_ranks() {
+        return child.grants;
+    }
+
     if policy.hands_over {
         child.place_with_state();
     } else {
@@ -127,10 +135,37 @@ struct Planner<'a> {
 }
 
 impl<'a> Planner<'a> {
+    /// Whether the child has several states, and a member has yet to rank its own. The two ends of a move never do, but
+    /// they need no further grant.
+    fn awaits_ranks(&self) -> bool {
+        let states = || {
+            self.claims
+                .iter()
+                .filter(|claim| claim.is_current_in(Running) || claim.is_current_in(Kept))
+        };
+        self.policy.ranks_rivals && states().count() > 1 && states().any(|claim| claim.heal_rank.is_none())
+    }
+
+    /// The right of a state to survive a heal; the greatest stays. The cluster's copy precedes a copy that a node
+    /// started before it found the cluster, even if the cluster's copy must then move to that node.
+    fn standing(&self, claim: &Claim<'_>) -> (Reverse<Option<Boot>>, Option<HealRank>) {
+        (Reverse(claim.started_alone_boot), claim.heal_rank.filter(|_| self.policy.ranks_rivals))
+    }
+
     /// Places a child without handover: ends misplaced copies, and starts new ones at targets as the copy count allows.
     fn place(&mut self) {
         let wanted = self.targets.len();
         let serving = self.claims_in(Running);
+        if self.policy.ranks_rivals {
+            // A stale copy must not stay on its owner. The successor of the better copy loads the child's data again.
+            let best = serving.iter().map(|claim| self.standing(claim)).max();
+            let is_outranked = |claim: &&Claim<'_>| Some(self.standing(claim)) < best;
+            let outranked: ShortList<_> = serving.iter().copied().filter(is_outranked).collect();
+            if !outranked.is_empty() {
+                return self.end(outranked, StopReason::Superseded);
+            }
+        }
+
         let placed = serving.iter().filter(|claim| self.is_placed(claim)).count();
         // Under hot swap an old copy keeps serving until its replacement serves. Count the old copies that still wait
         // for a replacement.
@@ -172,16 +207,14 @@ impl<'a> Planner<'a> {
             return;
         }
         let mut serving = self.claims_in(Running);
-        // Prefer the cluster's copy to a copy that a node started before it found the cluster, even if the cluster's
-        // copy must then move to that node.
-        serving.sort_by_key(|claim| claim.started_alone_boot);
+        serving.sort_by_key(|claim| Reverse(self.standing(claim)));
         if self.policy.is_hot_swap && !self.policy.merges_surplus_state {
             // At the end of a hot move both copies are reported as `Running`, but only the later copy has the state.
             // Keep that copy, even if the child has since been assigned back to the old node.
             serving.sort_by_key(|claim| Reverse(claim.rank()));
         }
         let mut kept = self.claims_in(Kept);
-        kept.sort_by_key(|claim| Reverse(claim.rank()));
+        kept.sort_by_key(|claim| Reverse((self.standing(claim), claim.rank())));
 
         self.end(self.misplaced(Starting), self.misplaced_stop_reason());
         match (&serving[..], &kept[..]) {
@@ -268,7 +301,9 @@ impl<'a> Planner<'a> {
     fn resolve_kept_states(&mut self, one: &Claim<'_>, kept: &[&'a Claim<'a>]) {
         self.end(self.claims_in(Standby), StopReason::NotNeeded);
         let may_have_handed_over = self.policy.is_hot_swap && !self.policy.merges_surplus_state;
-        if (may_have_handed_over || !self.is_placed(one)) && kept.iter().any(|claim| claim.rank() > one.rank()) {
+        // A kept state that only ranks higher may be the copy's predecessor. The offer of a merge finds that out.
+        let is_later = |claim: &&Claim<'_>| claim.rank() > one.rank() && self.standing(claim) >= self.standing(one);
+        if (may_have_handed_over || !self.is_placed(one)) && kept.iter().any(is_later) {
             self.end_surplus(&[one]);
         } else if self.policy.merges_surplus_state {
             for claim in kept {

@@ -82,13 +82,8 @@ impl Site {
             is_backing_off: row.awaits_restart(),
             is_deposit: row.is_deposit,
             outdated: Some(row.dot()) != winner,
-            started_alone_boot: self.presence().started_alone(
-                self.config(),
-                &self.peers,
-                &self.supervisor,
-                self.registry.node_of(row),
-                row,
-            ),
+            started_alone_boot: self.started_alone_boot(row),
+            heal_rank: row.heal_rank,
         };
 
         // A lost member's row stays until it is swept, but its copy no longer counts.
@@ -96,7 +91,7 @@ impl Site {
         collect_few(visible.map(claim))
     }
 
-    fn policy(&self, record: &Record, claims: &[Claim<'_>]) -> Policy {
+    fn policy(&self, key: &Key, record: &Record, claims: &[Claim<'_>]) -> Policy {
         let way = self.move_settings_of(|| Some(record));
         let must_end = |claim: &Claim<'_>| claim.is_current_in(RowState::Running) && self.view.is_leaving(claim.node);
         let waits_for_grants = self.config().migration != Migration::Autonomous;
@@ -105,6 +100,7 @@ impl Site {
             keeps_last_replica: waits_for_grants && self.view.wanted_copy_count() > 1 && !claims.iter().any(must_end),
             hands_over: way.hands_over,
             merges_surplus_state: self.config().partition == Partition::Divergence,
+            ranks_rivals: claims.len() > 1 && self.ranks_copies_of(key) && self.has_heal_ranks(),
             one_active: self.config().redundancy.model() == Model::ActivePassive,
             leased: self.config().partition.is_leased(),
             autonomous: self.config().migration == Migration::Autonomous,
@@ -228,7 +224,7 @@ impl Placement {
             targets.extend(self.keeper_as_target(site, key, &subject, &claims));
         }
 
-        let policy = site.policy(record, &claims);
+        let policy = site.policy(key, record, &claims);
         let grants = decide_wrongly(site.config(), &claims, &wanted, policy)
             .or_else(|| self.deposit_grants(site, key, &claims, &wanted, &targets, policy))
             .unwrap_or_else(|| decide(&claims, &targets, policy));

@@ -7,7 +7,7 @@ use super::{Dot, Key, Placement, RangeStart, Record, Registry};
 use crate::config::limits;
 use crate::id::{Boot, ChildId, Member, NodeId, Pid, Token};
 use crate::spec::Role;
-use crate::wire::protocol::{RowState, Stamp};
+use crate::wire::protocol::{HealRank, RowState, Stamp};
 
 /// The index of a `Host`: one member's stream of rows. A member that reconnects with a new stream gets a new index.
 pub(crate) type HostIx = u32;
@@ -51,6 +51,8 @@ pub(crate) struct Row {
     /// For a standby, that it is a holder, which never serves. For a kept state, that it has never served on this
     /// member, and so gives the member no right to run the child.
     pub(crate) is_deposit: bool,
+    /// The right of the instance's state to survive, while its member sees a rival.
+    pub(crate) heal_rank: Option<HealRank>,
 }
 
 impl Row {
@@ -69,6 +71,7 @@ impl Row {
             state: RowState::Starting,
             published: false,
             is_deposit: false,
+            heal_rank: None,
         }
     }
 

@@ -3,9 +3,9 @@
 pub(crate) mod supervision;
 
 use crate::children::requests::finishing::FinishingInstances;
-use crate::config::{Migration, MoveSettings, Redundancy};
+use crate::config::{Migration, MoveSettings, Partition, Redundancy};
 use crate::driver::StopReason;
-use crate::id::{Member, NodeId, Token};
+use crate::id::{Boot, Member, NodeId, Token};
 use crate::membership::Membership;
 use crate::membership::peers::peer::Peer;
 use crate::migration::InstanceRef;
@@ -13,6 +13,7 @@ use crate::registry::{Key, Record, Registry, Row};
 use crate::site::supervision::Supervisor;
 use crate::sync::Synchronizer;
 use crate::wire::protocol::{Act, Phase, RowState};
+use crate::wire::version::RANKS_SINCE;
 
 /// This node as a place where children run. The hub changes this state, and lends it to the deciding parts for reading.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -147,6 +148,33 @@ impl Site {
     /// fencing tokens are only sure to grow if a single member orders a child's starts.
     pub(crate) fn is_autonomous(&self) -> bool {
         self.config().migration == Migration::Autonomous && !self.config().partition.is_leased()
+    }
+
+    /// Whether a child that should run once can run on two sides of a split.
+    fn may_have_rivals(&self) -> bool {
+        self.config().partition == Partition::Divergence && self.config().redundancy == Redundancy::Singularity
+    }
+
+    pub(crate) fn may_be_taken_over(&self) -> bool {
+        self.may_have_rivals() && self.phase != Phase::Joining && self.view.members().len() > 1
+    }
+
+    /// Whether two serving copies of the child get ranks. They get none if they also overlap in each ordinary move.
+    pub(crate) fn ranks_copies_of(&self, key: &Key) -> bool {
+        let way = self.move_settings(key);
+        self.may_have_rivals() && !self.is_autonomous() && (way.hands_over || !way.is_hot)
+    }
+
+    /// Whether all members publish ranks.
+    pub(crate) fn has_heal_ranks(&self) -> bool {
+        self.protocol() >= RANKS_SINCE
+    }
+
+    /// The boot of the row's node, if that node started the instance before it had met another.
+    pub(crate) fn started_alone_boot(&self, row: &Row) -> Option<Boot> {
+        let node = self.registry.node_of(row);
+        self.presence()
+            .started_alone(self.config(), &self.peers, &self.supervisor, node, row)
     }
 
     pub(crate) fn target(&self, row: &Row) -> InstanceRef {

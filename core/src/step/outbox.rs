@@ -187,6 +187,11 @@ impl Outbox {
             state: row.state,
         });
 
+        if let Some(rank) = row.heal_rank {
+            self.bytes += 8;
+            let position = u32::try_from(self.open_batch.rows.len() - 1).unwrap_or(u32::MAX);
+            self.open_batch.ranks.push((position, rank));
+        }
         if row.is_deposit {
             self.bytes += 9;
             self.open_batch.deposits.push(row.sequence);

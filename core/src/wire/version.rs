@@ -26,6 +26,9 @@ pub(crate) const OLDEST: u16 = 9;
 /// and its sender's recovery.
 pub(crate) const DEPOSITS_SINCE: u16 = 10;
 
+/// The first version in which a row can have a rank for a heal, and an offer has the past of its state.
+pub(crate) const RANKS_SINCE: u16 = 10;
+
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
 const STATE_WAITS: &str = "its state waits: ";
 
@@ -120,6 +123,11 @@ impl HubMessage {
 
     /// The form of this message in `version`, if that form differs.
     fn form_in(&self, version: u16) -> Option<Self> {
+        if let Self::Handover { id, source, to, attempt, step } = self {
+            let step = step.form_in(version)?;
+            return Some(Self::Handover { id: id.clone(), source: *source, to: *to, attempt: *attempt, step });
+        }
+
         let (Self::Batch { batch, .. } | Self::Rumor { batch, .. }) = self else { return self.start_as_call() };
         let older = batch.form_in(version)?;
 
@@ -128,6 +136,28 @@ impl HubMessage {
             *batch = Arc::new(older);
         }
         Some(message)
+    }
+}
+
+impl HandoverStep {
+    /// The form of this step in `version`, if that form differs.
+    fn form_in(&self, version: u16) -> Option<Self> {
+        match self {
+            Self::OfferWithPast { len, checksum, why, id, includes, belongings, sent_at, .. }
+                if version < RANKS_SINCE =>
+            {
+                Some(Self::OfferWhole {
+                    len: *len,
+                    checksum: *checksum,
+                    why: why.clone(),
+                    id: *id,
+                    includes: includes.clone(),
+                    belongings: *belongings,
+                    sent_at: *sent_at,
+                })
+            }
+            _ => None,
+        }
     }
 }
 
@@ -142,6 +172,7 @@ impl Batch {
 
         let mut batch = self.clone();
         batch.deposits.clear();
+        batch.ranks.clear();
         if let Some(refusals) = &mut batch.refusals {
             Arc::make_mut(refusals).recovery = Recovery::default();
         }

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use process_hub_core::driver::{LoadSample, StateUse, StopReason};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
-    Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage, Known,
+    Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, HealRank, Hello, HubMessage, Known,
     KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Recovery, Refusal, Refusals, RowState, Snapshot, Stamp,
-    Standing, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast, WireContext, WireDot,
-    WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireMetadata, WireRow,
-    WireSeen, WireStop, WireTrace,
+    Standing, VersionedKey, VersionedMetadata, Wait, WireAbsence, WireAck, WireAssign, WireAttached, WireCast,
+    WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory,
+    WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireTrace,
 };
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
@@ -99,8 +99,29 @@ pub(crate) fn deposits() -> Batch {
     batch.grants.truncate(2);
     batch.grants[1].act = Some(Act::Hold);
     batch.deposits = vec![5];
+    batch.ranks = vec![(0, HealRank::new(2, true, false))];
     batch.waiting = vec![WireFailure { id: child("c4"), dot: dot(4), reason: "connection refused".into() }];
     batch
+}
+
+pub(crate) fn offer_with_past() -> HandoverStep {
+    let age = std::time::Duration::from_secs(4);
+    let absent = vec![WireAbsence { node: process_hub_core::id::NodeId::new("n3").unwrap(), age, side: 2 }];
+    HandoverStep::OfferWithPast {
+        len: 1 << 26,
+        checksum: u64::MAX,
+        why: StateUse::Handover,
+        id: 1 << 60,
+        includes: vec![3, u64::MAX],
+        belongings: [1, 300, 70_000],
+        sent_at: process_hub_core::Time(1 << 40),
+        past: Box::new(WirePast {
+            began: Some(age),
+            changed: None,
+            rank: Some(HealRank::new(2, false, false)),
+            absent,
+        }),
+    }
 }
 
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
@@ -372,6 +393,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::LeaveAccount(process_hub_core::status::LeaveAccount::default()),
         HubMessage::Depositing,
         handover(HandoverStep::Keeps),
+        handover(offer_with_past()),
         HubMessage::Batch { epoch: 1, number: 2, batch: std::sync::Arc::new(deposits()) },
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
@@ -430,6 +452,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
         HandoverStep::Keeps => "keeps",
         HandoverStep::OfferWithId { .. } => "offer_with_id",
         HandoverStep::OfferWhole { .. } => "offer_whole",
+        HandoverStep::OfferWithPast { .. } => "offer_with_past",
     }
 }
 

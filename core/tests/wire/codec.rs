@@ -68,8 +68,20 @@ fn previous_version_gets_waiting_states_but_no_deposits() {
 
     let mut expected = messages::deposits();
     expected.deposits.clear();
+    expected.ranks.clear();
     expected.grants.truncate(1);
     assert_eq!(decode(&bytes), Ok(message(expected)));
+}
+
+#[test]
+fn previous_version_gets_an_offer_without_its_past() {
+    let [with_past, whole] = ["offer_with_past", "offer_whole"].map(|wanted| {
+        let (_, message) = one_of_each().into_iter().find(|(name, _)| name.ends_with(wanted)).unwrap();
+        let mut bytes = Vec::new();
+        encode_in(*VERSIONS.start(), &message, &mut bytes).unwrap();
+        bytes
+    });
+    assert_eq!(with_past, whole);
 }
 
 #[test]

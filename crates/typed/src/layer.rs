@@ -331,7 +331,8 @@ impl Layer {
     /// the returned time.
     #[must_use]
     pub fn lease_end(&self) -> Option<Time> {
-        Some(self.0.shared().routes.usable_until()).filter(|until| until.0 != u64::MAX)
+        Some(Time(self.0.shared().lease_end.load(std::sync::atomic::Ordering::Acquire)))
+            .filter(|until| until.0 != u64::MAX)
     }
 
     /// The output of `future`, or `None` if it takes longer than `limit`.

@@ -73,7 +73,10 @@ fn offered_child(body: &HubMessage) -> Option<&ChildId> {
     let HubMessage::Handover { id, step, .. } = body else { return None };
     let is_offer = matches!(
         step,
-        HandoverStep::Offer { .. } | HandoverStep::OfferWithId { .. } | HandoverStep::OfferWhole { .. }
+        HandoverStep::Offer { .. }
+            | HandoverStep::OfferWithId { .. }
+            | HandoverStep::OfferWhole { .. }
+            | HandoverStep::OfferWithPast { .. }
     );
     is_offer.then_some(id)
 }

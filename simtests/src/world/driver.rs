@@ -245,7 +245,8 @@ impl World {
                 HubMessage::Handover {
                     step:
                         HandoverStep::OfferWithId { why: StateUse::Merge { .. }, .. }
-                        | HandoverStep::OfferWhole { why: StateUse::Merge { .. }, .. },
+                        | HandoverStep::OfferWhole { why: StateUse::Merge { .. }, .. }
+                        | HandoverStep::OfferWithPast { why: StateUse::Merge { .. }, .. },
                     ..
                 } => Moment::Merge,
                 HubMessage::Handover { .. } => Moment::Move,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::ChildId;
 
@@ -105,6 +106,11 @@ impl World {
             }
             Outcome::Handled { operation, reply } => {
                 self.notify_oracles(&Seen::Applied { host, sequence, operation });
+                let round = self.hub(host).map_or(0, Hub::change_round);
+                if let Some(event) = self.hosts[host].children.report_change(sequence, round) {
+                    self.send_child_event(host, sequence, event);
+                }
+
                 self.check_room(host, sequence);
                 if let Some(event) = reply {
                     self.send_child_event(host, sequence, event);

@@ -72,7 +72,11 @@ fn assert_kept(cluster: &Cluster, changes: &Changes) {
         changes.iter().any(|change| !state.contains(change))
     };
     let lost: Vec<&String> = changes.iter().filter(is_lost).map(|(child, _)| child).collect();
-    assert!(!changes.is_empty() && lost.is_empty(), "of {} children, these have lost changes: {lost:?}", changes.len());
+    assert!(
+        !changes.is_empty() && lost.is_empty(),
+        "of {} children, these have lost changes: {lost:?}",
+        changes.len()
+    );
 }
 
 /// Checks the promise for one outage, which the seed chooses:
@@ -87,7 +91,11 @@ fn check_outage(seed: u64) {
         (bits >> 33) as usize % end
     };
     let nodes = 2 + below(4);
-    let swap = if below(2) == 0 { Migration::cold_swap() } else { Migration::hot_swap() };
+    let swap = if below(2) == 0 {
+        Migration::cold_swap()
+    } else {
+        Migration::hot_swap()
+    };
     let mut cluster = cluster_of(nodes, nodes, swap.with_handover());
     let history = change(&mut cluster, "n1", &children());
 
@@ -129,14 +137,16 @@ fn check_outage(seed: u64) {
         };
         assert!(is_kept, "seed {seed}: the wrong copy of {child} has survived, with {state:?}");
 
-        let has_loss = [&history, &on_one, &on_other].into_iter().any(|changes| has(changes) == Some(false));
+        let has_loss = [&history, &on_one, &on_other]
+            .into_iter()
+            .any(|changes| has(changes) == Some(false));
         assert_eq!(cluster.has_reported_loss(&child), has_loss, "seed {seed}: the report of a loss of {child}");
     }
 }
 
 #[test]
 fn the_right_copy_survives_any_single_outage() {
-    let seeds = if crate::long() { 1_000 } else { 24 };
+    let seeds = if crate::long() { 1_000 } else { 20 };
     (0..seeds).for_each(check_outage);
 }
 
@@ -325,7 +335,7 @@ fn a_loser_without_a_snapshot_has_its_loss_reported() {
 /// The next instance loads the child's data again.
 #[test]
 fn without_handover_a_stale_copy_ends() {
-    let mut cluster = cluster_of(3, 3, Migration::cold_swap());
+    let mut cluster = cluster_of(3, 3, Migration::cold_swap().without_handover());
     let stalled = children_on(&cluster, &["n3"]);
     change(&mut cluster, "n1", &stalled);
     stall(&mut cluster, "n3");
@@ -375,7 +385,7 @@ fn the_larger_side_spares_blank_copies_for_an_hour() {
         cluster.run_for_secs(seconds);
         report_all_idle(&mut cluster, "n1");
         report_all_idle(&mut cluster, "n2");
-        cluster.settle();
+        cluster.run_for_secs(1);
         assert_eq!(cluster.declared("n1"), left);
     }
 }

@@ -263,7 +263,8 @@ pub enum SearchEvent {
         /// Whether dials remain.
         is_running: bool,
     },
-    /// This node has run late by [`SearchEvent::STALL`] or more. Send this before the inputs that have waited.
+    /// This node has run late by [`SearchEvent::STALL`] or more. Send this before the inputs that have waited, also
+    /// after the search: messages then wait until the node knows whether others have taken its children over.
     Stalled,
     /// A handshake has failed, because another process has this node's name. Check
     /// [`Node::name_taken`](crate::Node::name_taken) after the step.
@@ -462,6 +463,10 @@ pub enum ChildEvent {
         /// After an error the instance must go on handling nothing. The core then stops it, or asks for its state.
         result: Result<(), SmolStr>,
     },
+    /// The instance handles a message that may change its state, and that it has not sent itself. Send this before the
+    /// reply; [`Hub::change_round`](crate::Hub::change_round) says how seldom. Without this event, a copy that has
+    /// taken over during a partition always loses to the older copy.
+    Changed,
 }
 
 /// A message that an instance has not handled.

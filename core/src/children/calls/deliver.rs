@@ -76,6 +76,7 @@ impl Calls {
     ) -> Delivery {
         let needs_backlog = terms.wait != Wait::Never && self.reports_room
             || routes.migrations.source(sequence).is_some() && !sabotaged!(self.defect, SnapshotBeforeFreeze)
+            || routes.migrations.heal.holds(sequence)
             || self.backlogs.get(key).is_some_and(Backlog::holds_back_arrivals);
         if needs_backlog {
             return self.deliver_through_backlog(step, routes, key, sequence, message, terms);
@@ -104,7 +105,7 @@ impl Calls {
             }
 
             // A pause is not the senders' fault, so only the limit on bytes applies to a message that it delays.
-            let is_paused = routes.migrations.source(sequence).is_some();
+            let is_paused = routes.migrations.source(sequence).is_some() || routes.migrations.heal.holds(sequence);
             let is_delayed = is_paused || backlog.awaits_flush() || terms.wait != Wait::Never;
             let outruns_child = !is_delayed && backlog.is_overrun();
             if outruns_child || !calls.backlogs.has_room_for(backlog, &message) {

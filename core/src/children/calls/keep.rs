@@ -3,7 +3,7 @@
 //! | the local instance | casts | calls, and messages that wait for room |
 //! |---|---|---|
 //! | serves, or takes a while to give its snapshot | enter the mailbox as it has room | the same |
-//! | is frozen for a handover | stay | stay; a few casts are confirmed, as by a `keeper` |
+//! | is frozen for a handover, or may lose in a heal | stay | stay; a few casts are confirmed, as by a `keeper` |
 //! | has ended, or does not serve yet | follow the child in `parcels` | return to their callers, who keep the deadlines |
 
 use alloc::vec::Vec;
@@ -62,6 +62,7 @@ impl Receiver {
             Some(source) if source.has_open_mailbox() => Self::Active(row.sequence),
             Some(source) if source.holds_calls() => Self::Frozen,
             Some(_) => Self::Stuck,
+            None if routes.migrations.heal.holds(row.sequence) => Self::Frozen,
             None if row.role == Role::Active => Self::Active(row.sequence),
             None => Self::Passive(row.sequence),
         }

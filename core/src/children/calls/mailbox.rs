@@ -19,6 +19,7 @@ impl Calls {
     /// Puts a message into the mailbox of a local instance.
     pub(super) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: Queued) {
         let Queued { call, payload, trace } = message;
+        self.idle_probes.cancel(sequence);
         if let Some(call) = &call {
             self.delivered.insert((sequence, call.clone()));
         }

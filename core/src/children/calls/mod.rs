@@ -14,6 +14,7 @@
 //! | `keep` | moves a backlog's messages on |
 //! | `parcels` | lets kept casts follow their child, ahead of newer messages |
 //! | `mailbox` | the calls that local instances have, and their replies |
+//! | `idle` | the idle instances whose removal a message would cancel |
 //! | `inquiry` | recovers calls and replies that a link has lost |
 //! | `answer` | ends a call with a reply, an error or a timeout |
 //! | `mail` | the parcels and flushes that are under way |
@@ -37,6 +38,7 @@ mod copies;
 mod deliver;
 mod dropped;
 mod hurry;
+mod idle;
 mod inputs;
 mod inquiry;
 mod keep;
@@ -68,6 +70,7 @@ use backlogs::{Backlogs, MoveDelay};
 use call::Call;
 use callers::Callers;
 pub(crate) use copies::local_receiver;
+use idle::IdleProbes;
 use keeper::PlannedOffers;
 use mail::Mail;
 use open::PlannedInquiry;
@@ -102,6 +105,7 @@ pub(crate) struct Calls {
     delivered: BTreeSet<(u64, CallKey)>,
     /// The calls that this node's services have yet to answer, with the service's name.
     service_calls: BTreeMap<CallKey, ChildId>,
+    idle_probes: IdleProbes,
     next_inquiry: Option<PlannedInquiry>,
     offers: PlannedOffers,
     callers: Callers,

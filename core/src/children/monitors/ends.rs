@@ -43,8 +43,8 @@ impl EndReasons {
         has_ended.then(|| self.recent.0.get(sequence))
     }
 
-    /// Records an idle removal, and warns if a lost member may serve another copy. To refuse the removal would let idle
-    /// children pile up after each crash of a node that never returns.
+    /// Records an idle removal, and warns if a lost member may serve another copy. To refuse all removals would let idle
+    /// children pile up after each crash.
     pub(crate) fn note_idle_removal(&mut self, site: &Site, child: &ChildId, sequence: u64) {
         self.stopping_as_idle.insert(sequence);
         if !self.has_warned_of_idle

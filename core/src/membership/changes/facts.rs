@@ -10,6 +10,17 @@ use crate::step::Step;
 use crate::step::outbox::Outbox;
 use crate::sync::stream::Inbound;
 
+/// How the members of a view differ from those of the previous view.
+pub(crate) struct ViewChange {
+    pub(crate) members_before: usize,
+    /// The members that are gone without a leave.
+    pub(crate) lost: Vec<NodeId>,
+    /// The new members that have run children without this node.
+    pub(crate) met: Vec<NodeId>,
+    /// The other new members.
+    pub(crate) joined: Vec<NodeId>,
+}
+
 /// A change of the membership that concerns other parts. `Hub::apply_fact` (`coordinator/facts.rs`) acts on each.
 pub(crate) enum Fact {
     /// A peer will acknowledge no change after `acked_op`. `could_own` is whether the peer was ready and in the view.
@@ -19,7 +30,7 @@ pub(crate) enum Fact {
     /// A peer is down, has left, or has a later incarnation.
     PeerDropped(Peer),
     /// A view with other members, attributes or another pause is installed. `EpochBegan` follows.
-    ViewInstalled { previous_ring: Ring, has_lost_member: bool },
+    ViewInstalled { previous_ring: Ring, change: ViewChange },
     /// The grants of the previous epoch are void, and this node owes its claims and its mark.
     EpochBegan,
     /// This node may no longer serve.

@@ -25,7 +25,7 @@ mod settings;
 mod tokens;
 mod view;
 
-pub(crate) use facts::{Fact, Update};
+pub(crate) use facts::{Fact, Update, ViewChange};
 
 use crate::config::{HubConfig, HubOptions};
 use crate::id::Member;

@@ -6,8 +6,8 @@ use crate::driver::Effect;
 use crate::hook::HookEvent;
 use crate::id::{Member, NodeId};
 use crate::membership::peers::peer::Peer;
-use crate::membership::view::{ChildSummary, JoinStage, eligible_members};
-use crate::membership::{Fact, Membership, Update};
+use crate::membership::view::{ChildSummary, JoinStage, Members, eligible_members};
+use crate::membership::{Fact, Membership, Update, ViewChange};
 use crate::quorum::LockChange;
 use crate::registry::Key;
 use crate::step::Step;
@@ -59,6 +59,7 @@ impl Membership {
             self.report_end_of_acks(update, node);
         }
 
+        let change = self.compare_members(&members, &lost);
         let previous_ring = self.topology.view.ring().clone();
         let now = update.step.now;
         let deadline = now + self.barrier_timeout();
@@ -71,7 +72,7 @@ impl Membership {
             &self.pause,
             stage,
         );
-        update.push_fact(Fact::ViewInstalled { previous_ring, has_lost_member: !lost.is_empty() });
+        update.push_fact(Fact::ViewInstalled { previous_ring, change });
         self.note_members(update, &lost);
 
         // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
@@ -84,6 +85,18 @@ impl Membership {
         self.begin_to_mark(update);
         self.greet_admitted(update);
         true
+    }
+
+    fn compare_members(&self, members: &Members, lost: &[Member]) -> ViewChange {
+        let before = self.topology.view.members();
+        let new = members.keys().filter(|node| !before.contains_key(*node));
+        let was_apart = |node: &NodeId| {
+            self.topology.phase != Phase::Joining && self.topology.peers.get(node).is_some_and(Peer::has_acted)
+        };
+        let (met, joined) = new.cloned().partition(was_apart);
+
+        let lost = lost.iter().map(|member| member.node.clone()).collect();
+        ViewChange { members_before: before.len(), lost, met, joined }
     }
 
     fn join_stage(&self) -> JoinStage {

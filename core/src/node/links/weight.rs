@@ -53,6 +53,9 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
             step: HandoverStep::OfferWithId { includes, .. } | HandoverStep::OfferWhole { includes, .. },
             ..
         } => includes.len() * 8,
+        HubMessage::Handover { step: HandoverStep::OfferWithPast { includes, past, .. }, .. } => {
+            includes.len() * 8 + past.absent.len() * ENTRY_OVERHEAD
+        }
         HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
         HubMessage::Leavers { members, .. } => members.len() * ENTRY_OVERHEAD,
         HubMessage::Watch { sequences, .. } => sequences.len() * 8,

@@ -14,6 +14,7 @@ use crate::placement::targets::{TargetInputs, targets};
 use crate::wire::protocol::{Attributes, Phase};
 
 const COLD: Policy = Policy {
+    ranks_rivals: false,
     keeps_last_replica: false,
     is_hot_swap: false,
     hands_over: false,
@@ -64,6 +65,7 @@ impl Nodes {
                 is_deposit: false,
                 outdated: does == "outdated",
                 started_alone_boot: None,
+                heal_rank: None,
             }
         };
 

@@ -13,11 +13,11 @@ use crate::request::CallError;
 use crate::spec::MetaValue;
 use crate::wire::codec::encode;
 use crate::wire::protocol::{
-    Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, Hello, HubMessage,
-    Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Recovery, Refusal, Refusals, RowState,
-    Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, Wait, WireAck, WireAssign, WireAttached, WireCast,
-    WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireMetadata,
-    WireRow, WireSeen, WireStop, WireTerms,
+    Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, HealRank, Hello,
+    HubMessage, Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Recovery, Refusal, Refusals,
+    RowState, Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, Wait, WireAbsence, WireAck, WireAssign,
+    WireAttached, WireCast, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss,
+    WireMemory, WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireTerms,
 };
 use bytes::Bytes;
 
@@ -253,6 +253,16 @@ impl Draw<'_> {
                 let id = self.number();
                 let includes = self.some(Self::number);
                 match self.coin().then(|| [(); 3].map(|()| self.number())) {
+                    Some(belongings) if self.coin() => HandoverStep::OfferWithPast {
+                        len,
+                        checksum,
+                        why,
+                        id,
+                        includes,
+                        belongings,
+                        sent_at: crate::Time(self.number()),
+                        past: self.past().into(),
+                    },
                     Some(belongings) => HandoverStep::OfferWhole {
                         len,
                         checksum,
@@ -426,6 +436,20 @@ impl Draw<'_> {
         WireGrant { id, dot, to: self.node(), view, number: self.number(), token, claim, act }
     }
 
+    fn heal_rank(&mut self) -> HealRank {
+        HealRank::new(self.byte().into(), self.coin(), self.coin())
+    }
+
+    fn past(&mut self) -> WirePast {
+        let age = |draw: &mut Self| core::time::Duration::from_secs(draw.number());
+        WirePast {
+            began: self.coin().then(|| age(self)),
+            changed: self.coin().then(|| age(self)),
+            rank: self.coin().then(|| self.heal_rank()),
+            absent: self.some(|draw| WireAbsence { node: draw.node(), age: age(draw), side: draw.byte().into() }),
+        }
+    }
+
     fn batch(&mut self) -> Batch {
         let mark = |draw: &mut Self| Mark { view: draw.number(), number: draw.number(), ballot: draw.number() };
         Batch {
@@ -444,6 +468,7 @@ impl Draw<'_> {
             token: self.number(),
             restarted: self.some(Self::number),
             deposits: self.some(Self::number),
+            ranks: self.some(|draw| (draw.short(), draw.heal_rank())),
             waiting: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
             unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    Attributes, Mark, Pause, Phase, Recovery, Refusals, WireAssign, WireEntry, WireFailure, WireGone, WireGrant,
-    WireMetadata, WireRow, WireStop,
+    Attributes, HealRank, Mark, Pause, Phase, Recovery, Refusals, WireAssign, WireEntry, WireFailure, WireGone,
+    WireGrant, WireMetadata, WireRow, WireStop,
 };
 use crate::id::{Member, NodeId};
 use crate::wire::bounded;
@@ -139,6 +139,9 @@ pub struct Batch {
     /// Children whose states wait on the sender after a failure there, applied with the failures.
     #[serde(skip)]
     pub waiting: Vec<WireFailure>,
+    /// The ranks of those `rows` that have rivals, each with the position of its row.
+    #[serde(skip)]
+    pub ranks: Vec<(u32, HealRank)>,
 }
 
 impl Batch {
@@ -152,7 +155,10 @@ impl Batch {
 
     /// Whether the batch uses a field that [`Tail::Version10`] is the first to have.
     pub(crate) fn needs_version_10(&self) -> bool {
-        !self.deposits.is_empty() || !self.waiting.is_empty() || self.recovery() != Recovery::default()
+        !self.deposits.is_empty()
+            || !self.waiting.is_empty()
+            || !self.ranks.is_empty()
+            || self.recovery() != Recovery::default()
     }
 
     fn recovery(&self) -> Recovery {
@@ -228,6 +234,8 @@ struct Tail10 {
     #[serde(with = "bounded::list")]
     waiting: Vec<WireFailure>,
     recovery: Recovery,
+    #[serde(with = "bounded::list")]
+    ranks: Vec<(u32, HealRank)>,
 }
 
 impl Serialize for Batch {
@@ -250,6 +258,7 @@ impl Serialize for Batch {
                 deposits: self.deposits.clone(),
                 waiting: self.waiting.clone(),
                 recovery: self.recovery(),
+                ranks: self.ranks.clone(),
             })),
             (pause, ..) if !self.metadata.is_empty() || self.refusals.is_some() => {
                 let prompt = self.prompt.clone();
@@ -309,13 +318,14 @@ impl<'de> Deserialize<'de> for Batch {
                     deposits,
                     waiting,
                     recovery,
+                    ranks,
                 } = *tail;
                 if let Some(refusals) = &mut refusals {
                     Arc::make_mut(refusals).recovery = recovery;
                 }
 
                 let batch = Batch { pause, grants, unreadable, prompt, acks, failing, metadata, refusals, ..batch };
-                return Ok(Batch { deposits, waiting, ..batch });
+                return Ok(Batch { deposits, waiting, ranks, ..batch });
             }
         };
         Ok(Batch { pause, grants, unreadable, ..batch })

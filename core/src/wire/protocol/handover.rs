@@ -1,11 +1,13 @@
 //! The parts of messages that move a child's state.
 
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::WirePast;
 use crate::driver::StateUse;
 use crate::time::Time;
 use crate::wire::bounded;
@@ -79,4 +81,24 @@ pub enum HandoverStep {
     },
     /// Answers the `Commit` of a deposit: the target's node keeps the state until an instance serves with it.
     Keeps,
+    /// An `OfferWhole` from a node that has lost members.
+    OfferWithPast {
+        /// The size of the state and the belongings, in bytes.
+        len: u64,
+        /// Their checksum (XXH3, 64 bits).
+        checksum: u64,
+        /// Whether the target adopts or merges the state.
+        why: StateUse,
+        /// The state's id.
+        id: u64,
+        /// The ids of the states that this state includes.
+        #[serde(with = "bounded::list")]
+        includes: Vec<u64>,
+        /// The size of each field of the belongings, in bytes.
+        belongings: [u64; 3],
+        /// When this offer was sent, on the clock that the belongings refer to.
+        sent_at: Time,
+        /// The facts by which the state ranks in a heal.
+        past: Box<WirePast>,
+    },
 }

@@ -11,6 +11,7 @@ mod call;
 mod entries;
 mod grant;
 mod handover;
+mod heal;
 mod history;
 mod mail;
 mod member;
@@ -45,6 +46,7 @@ pub use entries::{
 };
 pub use grant::{Act, Stamp, WireGrant};
 pub use handover::HandoverStep;
+pub use heal::{HealRank, WireAbsence, WirePast};
 pub use history::WireHistory;
 pub(crate) use mail::CallRef;
 pub use mail::{CallTerms, Form, MailRequest, Wait, WireCast};

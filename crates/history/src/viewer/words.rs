@@ -147,6 +147,7 @@ fn child(event: &ChildEvent) -> String {
         ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
         ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
         ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
+        ChildEvent::Changed => "is changed by a caller".to_owned(),
         ChildEvent::Idle => "is idle".to_owned(),
         ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
         ChildEvent::State { state: Ok(state), .. } => {

@@ -81,6 +81,8 @@ pub(crate) struct Method {
     pub(crate) allow_attributes: Vec<Attribute>,
     pub(crate) description: String,
     pub(crate) is_async: bool,
+    /// Whether the method takes `&self`.
+    pub(crate) only_reads: bool,
     pub(crate) arguments: Vec<Argument>,
     /// Whether the last parameter is the context, or the rows of a query.
     pub(crate) takes_context: bool,
@@ -180,6 +182,7 @@ impl Method {
             ReturnType::Type(_, ty) => ty.span(),
             ReturnType::Default => ident.span(),
         };
+        let receiver = function.sig.receiver().map(|receiver| &receiver.kind);
         Self {
             role,
             variant: renamed(&ident, &Case::Pascal.apply(&plain)),
@@ -197,6 +200,7 @@ impl Method {
             allow_attributes: attributes("allow").cloned().collect(),
             description: lines.collect::<Vec<_>>().join("\n"),
             is_async: function.sig.asyncness.is_some(),
+            only_reads: matches!(receiver, Some(ReceiverKind::Reference(_, _, None))),
             arguments: Vec::new(),
             takes_context: false,
             takes_responder: false,

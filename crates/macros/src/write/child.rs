@@ -36,6 +36,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let start_signature = signatures::of_start(kind, start);
     let message_signatures = signatures::of_requests(kind, "__MESSAGES", &enums.messages);
     let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
+    let reads = enums.messages.methods.iter().map(|method| read_arm(enums, method));
     quote! {
         impl ::process_hub::Child for #ty {
             const KIND: &'static str = #name;
@@ -65,6 +66,11 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                 match __message { #(#arms)* }
             }
 
+            #allow
+            fn only_reads(__message: &<Self as ::process_hub::Child>::Message) -> bool {
+                match *__message { #(#reads)* }
+            }
+
             fn __as_debug(&self) -> ::core::option::Option<&dyn ::core::fmt::Debug> {
                 #[allow(unused_imports)]
                 use ::process_hub::__private::NotDebug as _;
@@ -76,6 +82,13 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             #(#overrides)*
         }
     }
+}
+
+fn read_arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
+    let conditions = &method.cfg_attributes;
+    let pattern = enums.messages.any_value(method);
+    let only_reads = method.only_reads;
+    quote!(#(#conditions)* #pattern => #only_reads,)
 }
 
 fn arm(enums: &Enums<'_>, method: &Method) -> TokenStream {

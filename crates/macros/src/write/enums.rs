@@ -44,6 +44,17 @@ impl Requests<'_> {
         }
     }
 
+    /// A pattern for a request with any arguments.
+    pub(super) fn any_value(&self, method: &Method) -> TokenStream {
+        let name = &self.name;
+        let variant = &method.variant;
+        if self.bare_method().is_some() {
+            quote!(_)
+        } else {
+            quote!(#name::#variant { .. })
+        }
+    }
+
     /// Serde wants an untagged variant last.
     fn variants(&self) -> Vec<TokenStream> {
         let mut methods = self.methods.clone();

@@ -396,7 +396,7 @@ impl<C: Child> Context<C> {
     /// Polls for a timer that is due, or the result of a spawned task.
     pub(crate) fn poll_event(&mut self, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
         match &mut self.background {
-            Some(background) => background.poll_event(self.hub.runtime(), cx),
+            Some(background) => background.poll_event(self.hub.runtime(), &self.hub.shared().awake, cx),
             None => Poll::Pending,
         }
     }

@@ -145,6 +145,14 @@ pub trait Child: Sized + Send + 'static {
     /// from one of the child's timers.
     fn handle(&mut self, message: Self::Message, ctx: &mut Context<Self>) -> impl Future<Output = Self::Reply> + Send;
 
+    /// Whether handling this message leaves the state as it is. When a partition or a stall ends, a copy that has only
+    /// been read does not replace the copy with the child's history. The macro says so of each method that takes
+    /// `&self`. Default: false.
+    fn only_reads(message: &Self::Message) -> bool {
+        let _ = message;
+        false
+    }
+
     /// The resources that this kind gets from [`Context::resource`]. A hub that lacks one of them does not start.
     /// Default: none.
     fn needs() -> Needs {
@@ -246,13 +254,13 @@ pub trait Child: Sized + Send + 'static {
     }
 
     /// Merges the state of a duplicate instance, from its [`Child::prepare_handover`], after a partition has healed.
-    /// Called on the surviving instance, between messages, at most once for each duplicate. Default: drops that state.
+    /// Called on the surviving instance, between messages, at most once for each duplicate. Default: returns an error.
     ///
     /// # Errors
-    /// An error is reported as a hook event, and the duplicate's state is lost.
+    /// The duplicate's state is lost. That is reported, unless no caller has changed the state.
     fn merge(&mut self, other: State, ctx: &mut Context<Self>) -> impl Future<Output = Result<(), ChildError>> + Send {
         let _ = (other, ctx);
-        async { Ok(()) }
+        async { Err(ChildError::new(format!("kind `{}` has no `merge` for the state of a duplicate", Self::KIND))) }
     }
 
     /// The last callback. It is skipped after a panic or once the stop timeout has passed. Queued messages are not

@@ -1,5 +1,6 @@
 //! Applies the core's effects.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -20,12 +21,13 @@ use smol_str::SmolStr;
 use crate::event_loop::children::{NewInstance, unfit};
 use crate::event_loop::reporting::refusals;
 use crate::event_loop::{Caller, Driver};
+use crate::instance::awake::Awake;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
 use crate::layer::Layer;
-use crate::shared::HubSlot;
 use crate::shared::error::OpenHubError;
 use crate::shared::hub_event::HubEvent;
 use crate::shared::view::{ReadView, RowChange};
+use crate::shared::{HubShared, HubSlot};
 
 /// The fewest effects in a step for which `prefetch` is worth its cost.
 const MIN_PREFETCH_EFFECTS: usize = 32;
@@ -245,7 +247,7 @@ impl Driver {
             self.journal.log_missing_handovers(hub.shared(), children);
         }
 
-        let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(hub, id));
+        let has_no_state = matches!(event, HookEvent::MigrationFailed { id, .. } if self.has_no_state(hub, id));
         match self.node.hub(hub) {
             Some(core) if has_no_state => self.journal.skip_stateless_loss(core),
             None if has_no_state => {}
@@ -258,6 +260,12 @@ impl Driver {
     fn has_last_served_here(&self, hub: &HubId, id: &ChildId) -> bool {
         let predecessor = self.children.hub(hub).and_then(|hub| hub.shared().view.predecessor(id));
         predecessor.is_some_and(|member| member == self.shared.member)
+    }
+
+    fn has_no_state(&self, hub: &HubId, id: &ChildId) -> bool {
+        let Some(hub) = self.children.hub(hub).map(|hub| hub.shared()) else { return false };
+        let Some((spec, _)) = hub.view.declared(id) else { return false };
+        hub.is_stateless(&spec) || hub.kinds.get(&spec.kind).is_some_and(|kind| kind.lacks_handover())
     }
 
     /// Whether a child belongs to an extension. It may run twice, and has no state to lose.
@@ -286,8 +294,12 @@ impl Driver {
 
     /// Copies a child's registry entry into the read view, the copy of the registry that handles read.
     fn mirror_child(&mut self, now: Time, id: &HubId, child: &ChildId) {
-        let Some(hub) = self.children.close_route_to(id, child) else { return };
-        let Some(core) = self.node.hub(id) else { return };
+        let core = self.node.hub(id);
+        if let Some(core) = core {
+            self.children.follow_hold(core, child);
+        }
+
+        let Some((hub, core)) = self.children.close_route_to(id, child).zip(core) else { return };
         hub.shared().remote.close_route(child);
 
         let view = &hub.shared().view;
@@ -348,7 +360,7 @@ impl Driver {
 
         if let Some(hub) = self.children.hub(id) {
             self.journal.record_view(now, core, hub.shared());
-            hub.shared().routes.serve_until(serves_until(core));
+            self.publish_serving(core, hub.shared());
             let shown: Vec<_> = core.registry().shown().collect();
             let view = &hub.shared().view;
             if core.is_locked() {
@@ -381,14 +393,33 @@ impl Driver {
     /// Publishes each hub's readiness to waiting callers, and sets the time until which its direct routes may be used:
     /// the end of this node's lease.
     pub(super) fn publish_readiness(&mut self) {
+        self.children.follow_waking(&self.node);
         for core in self.node.hubs() {
             if let Some(hub) = self.children.hub(&core.config().id) {
                 // Programs wait for `Locked`, also with a store that saves only the children.
                 let as_lock = |why| if why == NotReady::NoDisk { NotReady::Locked } else { why };
                 refusals::report(core, hub);
                 hub.shared().publish_readiness(core.readiness().map_err(as_lock));
-                hub.shared().routes.serve_until(serves_until(core));
+                self.publish_serving(core, hub.shared());
             }
+        }
+    }
+
+    /// Publishes until when the hub's children may act without the loop, and whether they must report changes.
+    fn publish_serving(&self, core: &process_hub_core::Hub, hub: &HubShared) {
+        let awake_until = match self.journal.stalls.ran_at {
+            Some(ran_at) if core.may_be_taken_over() => Awake::deadline_after(ran_at),
+            _ => Time(u64::MAX),
+        };
+        hub.awake.set_deadline(awake_until);
+
+        let lease_end = serves_until(core);
+        hub.lease_end.store(lease_end.0, Ordering::Release);
+        hub.routes.serve_until(lease_end.min(awake_until));
+
+        // Every instance reads this cache line.
+        if hub.change_round.load(Ordering::Relaxed) != core.change_round() {
+            hub.change_round.store(core.change_round(), Ordering::Relaxed);
         }
     }
 

@@ -252,6 +252,9 @@ impl HubBuilder {
             #[cfg(feature = "streams")]
             streams: crate::streams::Streams::new(&resources),
             routes: Routes::new(node.map_seed),
+            awake: Default::default(),
+            lease_end: Default::default(),
+            change_round: Default::default(),
             remote: Remote::new(node.map_seed),
             watchdog: Default::default(),
             unapplied_endings: Arc::default(),

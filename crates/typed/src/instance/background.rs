@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::child::Child;
 use crate::child::context::Context;
+use crate::instance::awake::Awake;
 use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;
 use crate::instance::deferral::MoveDeferral;
@@ -77,12 +78,17 @@ impl<C: Child> Default for Background<C> {
 
 impl<C: Child> Background<C> {
     /// Polls for the next event. The sources alternate with the timers and the spawned tasks.
-    pub(crate) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+    pub(crate) fn poll_event(
+        &mut self,
+        runtime: &AnyRuntime,
+        awake: &Awake,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<Event<C>> {
         for is_for_sources in [self.is_sources_turn, !self.is_sources_turn] {
             let polled = match &mut self.sources {
-                None => return self.poll_timers_and_tasks(runtime, cx),
+                None => return self.poll_timers_and_tasks(runtime, awake, cx),
                 Some(sources) if is_for_sources => sources.poll_event(runtime, cx),
-                Some(_) => self.poll_timers_and_tasks(runtime, cx),
+                Some(_) => self.poll_timers_and_tasks(runtime, awake, cx),
             };
             if polled.is_ready() {
                 self.is_sources_turn = !is_for_sources;
@@ -94,11 +100,16 @@ impl<C: Child> Background<C> {
     }
 
     /// Polls for the next event from a timer or a spawned task. When both have events ready, they alternate.
-    fn poll_timers_and_tasks(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
-        let Some(tasks) = &mut self.tasks else { return self.timers.poll_due(runtime, cx) };
+    fn poll_timers_and_tasks(
+        &mut self,
+        runtime: &AnyRuntime,
+        awake: &Awake,
+        cx: &mut task::Context<'_>,
+    ) -> Poll<Event<C>> {
+        let Some(tasks) = &mut self.tasks else { return self.timers.poll_due(runtime, awake, cx) };
         for timers in [self.is_timers_turn, !self.is_timers_turn] {
             let polled = if timers {
-                self.timers.poll_due(runtime, cx).map(Some)
+                self.timers.poll_due(runtime, awake, cx).map(Some)
             } else {
                 tasks.events.poll_recv(cx).map(|queued| queued.map(|(event, _)| event))
             };

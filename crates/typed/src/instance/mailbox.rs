@@ -74,6 +74,8 @@ pub(crate) enum NextAction {
     Begin(Token),
     /// Start or resume handling messages.
     Serve,
+    /// Look for messages and events again, after a hold.
+    Release,
     /// Notify the child of its new role, and use this fencing token from now on.
     Role(Role, Token),
     /// Prepare the child's state for a successor, and handle no more messages.
@@ -122,6 +124,8 @@ pub(crate) struct Mailbox {
     state: Mutex<State>,
     // Checked before each poll of a callback, so it is kept outside the lock.
     killed: AtomicBool,
+    /// Whether messages and events must wait, because another copy may be the one that survives a heal.
+    is_held: AtomicBool,
     /// Whether the driver waits for the task to take a message.
     is_room_awaited: AtomicBool,
     /// How often the idle timer has fired since the last message.
@@ -170,6 +174,7 @@ enum WaitsFor {
 struct PendingCommands {
     begin: Option<Token>,
     serve: bool,
+    release: bool,
     role: Option<(Role, Token)>,
     freeze: Option<Freeze>,
     accept_state: Option<AcceptState>,
@@ -306,6 +311,18 @@ impl Mailbox {
     /// Lets the instance handle messages, after it has begun.
     pub(crate) fn serve(&self) {
         self.command(|commands| commands.serve = true);
+    }
+
+    /// Lets messages and events wait after the current callback, or ends that wait.
+    pub(crate) fn set_held(&self, is_held: bool) {
+        if self.is_held.swap(is_held, Ordering::Relaxed) && !is_held {
+            self.command(|commands| commands.release = true);
+        }
+    }
+
+    #[inline]
+    pub(super) fn is_held(&self) -> bool {
+        self.is_held.load(Ordering::Relaxed)
     }
 
     fn command(&self, change: impl FnOnce(&mut PendingCommands)) {
@@ -505,6 +522,9 @@ impl PendingCommands {
         }
         if std::mem::take(&mut self.serve) {
             return Some(NextAction::Serve);
+        }
+        if std::mem::take(&mut self.release) {
+            return Some(NextAction::Release);
         }
         if let Some((role, token)) = self.role.take() {
             return Some(NextAction::Role(role, token));

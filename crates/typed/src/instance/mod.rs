@@ -47,6 +47,7 @@
 //! | `State` with an empty `queued` | replaces the event with one that has the messages | `State` with the messages |
 //! | its end | removes the instance | `Unhandled`, and then the end |
 
+pub(crate) mod awake;
 pub(crate) mod background;
 pub(crate) mod beginning;
 pub(crate) mod belongings;
@@ -72,6 +73,7 @@ use std::future::{Future, poll_fn, ready};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 
 use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
@@ -186,6 +188,8 @@ struct LiveInstance<C: Child> {
     // Whether the task returns to the runtime before its next action: see `Outcome::Reported`.
     should_park: bool,
     running: Option<Callback>,
+    // The hub's change round in which the instance has last reported a change.
+    reported_round: u16,
 }
 
 /// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
@@ -338,6 +342,7 @@ impl<C: Child> LiveInstance<C> {
             callbacks_since_yield: 0,
             should_park: false,
             running: None,
+            reported_round: 0,
         }
     }
 
@@ -398,7 +403,7 @@ impl<C: Child> LiveInstance<C> {
     /// messages nor events are handled, except that events still run during the grace of a handover.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self { ctx, mailbox, last_was_message, callbacks_since_yield, should_park, .. } = self;
-        let is_serving = ctx.duty == Duty::Serving;
+        let is_serving = ctx.duty == Duty::Serving && !mailbox.is_held();
 
         if std::mem::take(should_park) {
             *callbacks_since_yield = 0;
@@ -446,7 +451,7 @@ impl<C: Child> LiveInstance<C> {
 
     /// Returns the future that carries out `todo`.
     fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
-        let Self { child, ctx, mailbox, .. } = self;
+        let Self { child, ctx, mailbox, reported_round, .. } = self;
         match todo {
             Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
             Todo::Background(Event::Run(run)) => {
@@ -459,7 +464,15 @@ impl<C: Child> LiveInstance<C> {
                 Box::pin(ready(outcome(ctx, Some(Interruption::Panicked(text)))))
             }
             Todo::Inbox(NextAction::Message(entry)) => match unpack_message(ctx, entry) {
-                Some((message, caller)) => Box::pin(handle_message(child, ctx, mailbox, message, caller)),
+                Some((message, caller)) => {
+                    let is_own = mailbox.own_casts.is_own(caller.is_none());
+                    let round = ctx.hub().shared().change_round.load(Ordering::Relaxed);
+                    if round != *reported_round && round != 0 && !is_own && !C::only_reads(&message) {
+                        *reported_round = round;
+                        report(ctx, ChildEvent::Changed);
+                    }
+                    Box::pin(handle_message(child, ctx, mailbox, message, caller))
+                }
                 None => Box::pin(async {
                     yield_now().await;
                     Outcome::Done
@@ -495,6 +508,7 @@ impl<C: Child> LiveInstance<C> {
                 ctx.serve();
                 Box::pin(ready(Outcome::Done))
             }
+            Todo::Inbox(NextAction::Release) => Box::pin(ready(Outcome::Done)),
             Todo::Inbox(NextAction::Stop(why)) => {
                 let cause = ctx.take_failure().unwrap_or(StopCause::Told(why));
                 Box::pin(stop(child, ctx, mailbox, cause))

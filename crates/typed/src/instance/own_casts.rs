@@ -19,12 +19,26 @@ pub(crate) struct OwnCasts {
     has_start_sent: AtomicBool,
     /// How many messages the instance must take until it has taken the last of those casts.
     until_last: AtomicU16,
+    /// How many of those casts the instance has yet to handle.
+    unhandled: AtomicU16,
 }
 
 impl OwnCasts {
     /// Notes a cast that waits behind `queued` messages.
     pub(crate) fn note_sent(&self, queued: usize) {
         self.until_last.store(u16::try_from(queued + 1).unwrap_or(u16::MAX), Relaxed);
+        self.unhandled.fetch_add(1, Relaxed);
+    }
+
+    /// Whether the message that the instance is about to handle counts as one of its own. If another sender's cast is
+    /// taken for one, a later cast of its own makes up for that.
+    #[inline]
+    pub(super) fn is_own(&self, is_cast: bool) -> bool {
+        let is_own = is_cast && self.unhandled.load(Relaxed) > 0;
+        if is_own {
+            self.unhandled.fetch_sub(1, Relaxed);
+        }
+        is_own
     }
 
     pub(crate) fn note_sent_by_start(&self) {

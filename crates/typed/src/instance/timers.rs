@@ -12,6 +12,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 
 use self::named::NamedTimers;
+use crate::instance::awake::Awake;
 use crate::observe::witness::{Narrator, Topic};
 use crate::runtime::{AnyRuntime, BoxFuture};
 
@@ -145,7 +146,7 @@ impl<M> Timers<M> {
     }
 
     /// Returns the message of the first due timer. If none is due, wakes the task when the next one is.
-    pub(crate) fn poll_due(&mut self, runtime: &AnyRuntime, cx: &mut Context<'_>) -> Poll<M> {
+    pub(crate) fn poll_due(&mut self, runtime: &AnyRuntime, awake: &Awake, cx: &mut Context<'_>) -> Poll<M> {
         loop {
             let Some((&(at, _), _)) = self.due.first_key_value() else {
                 self.sleep = None;
@@ -153,7 +154,11 @@ impl<M> Timers<M> {
             };
             let now = runtime.now();
             if at <= now {
-                return Poll::Ready(self.fire(now));
+                return if awake.poll(now, cx) {
+                    Poll::Ready(self.fire(now))
+                } else {
+                    Poll::Pending
+                };
             }
 
             if self.sleep.as_ref().is_none_or(|(until, _)| *until != at) {

@@ -1,7 +1,7 @@
 //! The state of one hub that handles, children and the driver share. `handle` adds the operations to [`Hub`].
 
 use std::fmt;
-use std::sync::atomic::{Ordering, fence};
+use std::sync::atomic::{AtomicU16, AtomicU64, Ordering, fence};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use tokio::sync::{broadcast, mpsc};
 
 use crate::child::kinds::Kinds;
 use crate::child::resources::Resources;
+use crate::instance::awake::Awake;
 use crate::instance::direct::Routes;
 use crate::instance::direct::remote::Remote;
 use crate::instance::direct::watchdog::Watchdog;
@@ -47,6 +48,11 @@ pub(crate) struct HubShared {
     pub(crate) resources: Resources,
     pub(crate) view: ReadView,
     pub(crate) routes: Routes,
+    pub(crate) awake: Awake,
+    /// When this node's lease expires, in microseconds; `u64::MAX` without leases.
+    pub(crate) lease_end: AtomicU64,
+    /// A copy of the core's [`change_round`](process_hub_core::Hub::change_round).
+    pub(crate) change_round: AtomicU16,
     pub(crate) remote: Remote,
     pub(crate) watchdog: Watchdog,
     /// Tracks the [`Report::Ending`] reports that the driver has not applied yet. Each holds a clone of this `Arc`, so

@@ -42,7 +42,8 @@ impl Cluster {
     /// Whether a running node has reported that a state of the child did not arrive.
     #[must_use]
     pub fn has_reported_loss(&self, child: &str) -> bool {
-        let is_loss = |event: &HookEvent| matches!(event, HookEvent::MigrationFailed { id, .. } if id.as_str() == child);
+        let is_loss =
+            |event: &HookEvent| matches!(event, HookEvent::MigrationFailed { id, .. } if id.as_str() == child);
         self.up().iter().any(|node| self.hooks(node).any(is_loss))
     }
 }

@@ -29,6 +29,16 @@ impl Children {
             .collect()
     }
 
+    /// The report of an instance that has handled a message, unless the instance has made it in this `round` before.
+    pub(crate) fn report_change(&mut self, sequence: u64, round: u16) -> Option<ChildEvent> {
+        let it = self
+            .instances
+            .get_mut(&sequence)
+            .filter(|it| round != 0 && it.reported_round != round)?;
+        it.reported_round = round;
+        Some(ChildEvent::Changed)
+    }
+
     pub(crate) fn has_room(&self, sequence: u64, capacity: usize) -> bool {
         self.instances
             .get(&sequence)

@@ -103,6 +103,8 @@ struct Instance {
     handled_count: u64,
     /// The operations that went into the state.
     operations: Vec<u64>,
+    /// The hub's change round in which the instance has last reported a change.
+    reported_round: u16,
     mailbox: VecDeque<Queued>,
     /// The node's wait for room in the mailbox.
     room_wait: Option<RoomWait>,
@@ -218,6 +220,7 @@ impl Children {
             is_stop_requested: false,
             handled_count: 0,
             operations: Vec::new(),
+            reported_round: 0,
             mailbox: VecDeque::new(),
             room_wait: None,
             is_handling: false,

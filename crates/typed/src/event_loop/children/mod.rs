@@ -13,11 +13,13 @@
 //! | `self_waits` | finds the waits of a callback that need its own end |
 //! | `snapshots` | reports the snapshots that take a while |
 //! | `room` | reports the room in a mailbox to the core, and knows which instances cannot wait long for room |
+//! | `holds` | pauses the instances that may lose in a heal |
 //! | `blocked` | remembers the instances that did not end when they were killed |
 //! | `inspection` | finds hanging callbacks, full mailboxes and unused handover callbacks |
 //! | `sabotage` | a deliberate bug, which a unit test must catch |
 
 mod blocked;
+mod holds;
 mod inspection;
 mod room;
 #[cfg(test)]
@@ -83,6 +85,7 @@ struct HubInstances {
     hurried: BTreeSet<CurrentInstance>,
     blocked: BlockedInstances,
     takeovers: Takeovers,
+    holds: holds::Holds,
     inspection: inspection::Inspection,
 }
 
@@ -257,6 +260,7 @@ impl Children {
             hurried: BTreeSet::new(),
             blocked: BlockedInstances::default(),
             takeovers: Takeovers::default(),
+            holds: holds::Holds::default(),
             inspection: inspection::Inspection::default(),
         };
         self.hubs.insert(id, local);
@@ -709,6 +713,7 @@ impl Children {
         let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
         local.close_route(sequence);
         local.room_waits.remove(&sequence);
+        local.holds.held.remove(&sequence);
         local.hurried.remove(&CurrentInstance::of(&instance.mailbox));
 
         let unhandled = instance.drain(node, &local.hub, sequence);

@@ -20,6 +20,7 @@ impl Driver {
     pub(crate) fn note_running(&mut self, now: Time, wake: Time) {
         if self.journal.stalls.record_wake(now, wake) {
             self.search_event(now, SearchEvent::Stalled);
+            self.children.follow_waking(&self.node);
         }
     }
 

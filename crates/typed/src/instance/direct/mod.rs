@@ -32,8 +32,8 @@ const SHARDS: usize = 256;
 pub(crate) struct Routes {
     seed: u64,
     shards: Box<[Shard]>,
-    /// The time until which the routes may be used. Under a quorum with leases, it is when this node's lease expires.
-    /// Callers check it themselves, because a busy driver may close the routes too late.
+    /// The time until which the routes may be used. That is when this node's lease expires, or when the node may
+    /// have stalled. Callers check it themselves, because a busy driver may close the routes too late.
     usable_until: AtomicU64,
 }
 

@@ -16,7 +16,8 @@ const RECENT_WINDOW: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
 pub(crate) struct Stalls {
-    ran_at: Option<Time>,
+    /// When the loop was last seen to run.
+    pub(crate) ran_at: Option<Time>,
     /// The end and the length of the last stall.
     last: Option<(Time, Duration)>,
     log_backoff: Trouble,
