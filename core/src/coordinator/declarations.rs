@@ -158,6 +158,7 @@ impl Hub {
         if !self.site.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.site.supervisor.child_undeclared(key);
             self.failure_streaks.end(key);
+            self.clear_suspect(key);
             self.placement.child_undeclared(&self.site, key);
             self.migrations.free_leave_slot(key);
             self.calls.reject_waiting(step, key);

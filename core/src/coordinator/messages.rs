@@ -99,6 +99,7 @@ impl Hub {
                 // Ask the member about unanswered calls: it may have considered this node down, and dropped them
                 // meanwhile.
                 self.calls.inquire(step, &self.site, &from);
+                self.send_suspects(step, &from);
             }
             HubMessage::Call { .. }
             | HubMessage::TracedCall { .. }
@@ -118,6 +119,7 @@ impl Hub {
                 step.fx
                     .push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
             }
+            HubMessage::Suspects(suspects) => self.receive_suspects(step, &suspects),
             HubMessage::Depositing => self.placement.note_depositor(&mut self.work, &from),
             HubMessage::LeaveAccount(account) => {
                 step.fx

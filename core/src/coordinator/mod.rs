@@ -19,6 +19,7 @@
 //! | `heal` | the ranks of copies that have rivals, and the holds of their messages |
 //! | `trials` | whether this node can take the children that move here |
 //! | `rows`, `declarations` | change the registry |
+//! | `suspects` | the children whose starts may have killed a node |
 //! | `losses` | the losses of a leave |
 //! | `calls`, `defects`, `status` | routes of calls, defects of tables, and queries |
 
@@ -54,6 +55,7 @@ mod status;
 mod steer;
 mod step;
 mod streams;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -84,6 +86,7 @@ use crate::placement::Placement;
 use crate::registry::{Key, Registry};
 use crate::request::Target;
 use crate::site::Site;
+use crate::site::supervision::suspects::Suspects;
 use crate::site::supervision::{FailureStreaks, Supervisor};
 use crate::step::outbox::Outbox;
 use crate::step::work::Work;
@@ -110,6 +113,7 @@ pub struct Hub {
     watches: Watches,
     ends: EndReasons,
     failure_streaks: FailureStreaks,
+    suspects: Suspects,
     /// See [`HubOptions::move_after_failures`].
     move_after_failures: BTreeMap<Kind, u32>,
     /// The losses that the node has yet to enter in its account. `None` unless the node leaves this hub.
@@ -193,6 +197,7 @@ impl Hub {
             move_after_failures: BTreeMap::new(),
             losses: None,
             failure_streaks: FailureStreaks::default(),
+            suspects: Suspects::default(),
             outbox: Outbox::of(config),
             work: Work::default(),
             defects: Defects::default(),

@@ -194,6 +194,10 @@ impl Hub {
             return;
         }
 
+        if self.is_too_risky(key) {
+            return self.work.await_view(key);
+        }
+
         // The home withdraws the order once it learns of this node's refusal. Until then, the child stays untouched.
         if room.is_some() && self.placement.has_announced_failure_on(&self.site, key) {
             return;
@@ -287,6 +291,7 @@ impl Hub {
             let Some(pass) = self.work.next_pass() else { return };
             let looked = match pass.job {
                 Job::Reconcile => self.reconcile_pass(step, pass, left),
+                Job::Suspect => self.suspect_pass(step, pass, left),
                 Job::Sweep(host) => self.sweep_pass(step, pass, host, left),
             };
 

@@ -155,6 +155,7 @@ impl Hub {
         self.site.supervisor.clear_failure(key, &pid.node);
         self.placement.child_serves(key, row.dot());
         self.trials.copy_serves(key);
+        self.clear_suspect(key);
         self.emit_registry_changed(step, &key.id);
 
         if sabotaged!(self, HookTwice) {

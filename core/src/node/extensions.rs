@@ -99,6 +99,8 @@ pub trait HubExt {
     fn waiting_state(&self) -> Option<WaitingState<'_>>;
     #[must_use]
     fn many_forgotten(&self) -> Option<usize>;
+    #[must_use]
+    fn worst_suspect(&self) -> Option<(&ChildId, u8)>;
 }
 
 impl HubExt for Hub {
@@ -175,6 +177,11 @@ impl HubExt for Hub {
     #[inline]
     fn waiting_state(&self) -> Option<WaitingState<'_>> {
         Hub::waiting_state(self)
+    }
+
+    #[inline]
+    fn worst_suspect(&self) -> Option<(&ChildId, u8)> {
+        Hub::worst_suspect(self)
     }
 
     #[inline]

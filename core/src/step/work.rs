@@ -21,6 +21,8 @@ pub(crate) enum Job {
     /// Delete from the registry the rows that came from this member (host), and any other records that are already
     /// hidden from readers.
     Sweep(HostIx),
+    /// Find the children whose starts a loss of members has interrupted.
+    Suspect,
 }
 
 /// The hub's work queue. It records only where to look, not what has changed, so processing a child or range twice is
@@ -112,6 +114,12 @@ impl Work {
                 .into_iter()
                 .map(|(from, to)| Pass { from: RangeStart::Hash(from), to, job }),
         );
+    }
+
+    /// Queues a pass over all children ahead of the others, in place of any earlier pass with this job.
+    pub(crate) fn begin_with(&mut self, job: Job) {
+        self.passes.retain(|pass| pass.job != job);
+        self.passes.push_front(Pass { from: RangeStart::Hash(0), to: u64::MAX, job });
     }
 
     pub(crate) fn next_pass(&mut self) -> Option<Pass> {

@@ -29,6 +29,9 @@ pub(crate) const DEPOSITS_SINCE: u16 = 10;
 /// The first version in which a row can have a rank for a heal, and an offer has the past of its state.
 pub(crate) const RANKS_SINCE: u16 = 10;
 
+/// The first version in which members share the children whose starts may kill a node.
+pub(crate) const SUSPECTS_SINCE: u16 = 10;
+
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
 const STATE_WAITS: &str = "its state waits: ";
 
@@ -80,6 +83,7 @@ impl HubMessage {
     pub(crate) fn since(&self) -> u16 {
         match self {
             HubMessage::Depositing | HubMessage::Handover { step: HandoverStep::Keeps, .. } => DEPOSITS_SINCE,
+            HubMessage::Suspects(_) => SUSPECTS_SINCE,
             HubMessage::Hello(_)
             | HubMessage::Batch { .. }
             | HubMessage::BatchAck { .. }

@@ -10,7 +10,7 @@ use process_hub_core::internals::{
     KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Recovery, Refusal, Refusals, RowState, Snapshot, Stamp,
     Standing, VersionedKey, VersionedMetadata, Wait, WireAbsence, WireAck, WireAssign, WireAttached, WireCast,
     WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory,
-    WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireTrace,
+    WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireSuspect, WireTrace,
 };
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
@@ -392,6 +392,7 @@ fn bodies() -> Vec<HubMessage> {
         }),
         HubMessage::LeaveAccount(process_hub_core::status::LeaveAccount::default()),
         HubMessage::Depositing,
+        HubMessage::Suspects(vec![WireSuspect { id: child("c1"), losses: 2, wait: std::time::Duration::from_secs(3) }]),
         handover(HandoverStep::Keeps),
         handover(offer_with_past()),
         HubMessage::Batch { epoch: 1, number: 2, batch: std::sync::Arc::new(deposits()) },
@@ -459,6 +460,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Suspects(_) => "suspects".into(),
         HubMessage::Depositing => "depositing".into(),
         HubMessage::Batch { batch, .. } if !batch.deposits.is_empty() => "batch.deposits".into(),
         HubMessage::Batch { batch, .. } if batch.refusals.is_some() => "batch.refusals".into(),

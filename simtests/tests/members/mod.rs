@@ -9,5 +9,6 @@ mod overload;
 mod recovery;
 mod rolling;
 mod second_faults;
+mod suspects;
 mod traffic;
 mod views;

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 
 use crate::support::cluster::{Places, agreed, meet, sees};
 use crate::support::network::Network;
-use crate::support::process::Node;
+use crate::support::process::{Node, client};
 use crate::support::{self, http, ports, until, when};
 
 const NAMES: [&str; 3] = ["alpha", "bravo", "cedar"];
@@ -23,6 +23,8 @@ const CHILDREN: usize = 30;
 struct Site {
     nodes: Vec<Node>,
     http: [SocketAddr; 3],
+    /// The addresses of the proxies.
+    addresses: Vec<String>,
     network: Network,
     directory: TempDir,
 }
@@ -33,6 +35,7 @@ impl Site {
         let http = NAMES.map(|_| ports::closed());
         let mut site = Self {
             nodes: Vec::new(),
+            addresses: Vec::new(),
             http,
             network: Network::default(),
             directory: TempDir::new().unwrap(),
@@ -42,19 +45,26 @@ impl Site {
 
         let doors = NAMES.map(|name| site.network.bind_proxy(name).unwrap());
         let addresses = doors.each_ref().map(|door| door.addr.clone());
-        let database = site.directory.path().join("meters.db").display().to_string();
+        site.addresses = addresses.to_vec();
         for (at, door) in doors.into_iter().enumerate() {
-            let http = http[at].to_string();
-            let mut flags = vec!["--advertise", &addresses[at], "--http", &http, "--database", &database];
-            flags.extend(addresses[..at].iter().flat_map(|address| ["--join", address]));
-
-            let node = Node::start_by(support::service::command(1), NAMES[at], &flags);
+            let node = site.start(at, &ports::closed().to_string(), at);
             site.network.open(door, &node.listen);
             site.nodes.push(node);
         }
 
         meet(&site.all());
         site
+    }
+
+    /// Starts a node that joins the first `seeds` nodes.
+    fn start(&self, at: usize, listen: &str, seeds: usize) -> Node {
+        let [database, data] =
+            ["meters.db", NAMES[at]].map(|name| self.directory.path().join(name).display().to_string());
+        let http = self.http[at].to_string();
+        let mut flags = vec!["--listen", listen, "--advertise", &self.addresses[at], "--http", &http];
+        flags.extend(["--database", &database, "--data-dir", &data]);
+        flags.extend(self.addresses[..seeds].iter().flat_map(|address| ["--join", address]));
+        Node::start_by(support::service::command(1), NAMES[at], &flags)
     }
 
     fn database(&self) -> Connection {
@@ -271,4 +281,41 @@ fn the_database_recipe_loses_no_addition_in_twenty_stalls_and_cuts() {
         (0..3).map(count).sum::<i64>()
     );
     assert!(surplus <= unanswered);
+}
+
+#[test]
+fn a_child_that_overflows_its_stack_is_named_and_the_others_serve() {
+    let mut site = Site::new();
+    site.start_all("tally", 7);
+
+    // The request may end with its node.
+    let mut request = std::net::TcpStream::connect(site.http[0]).unwrap();
+    std::io::Write::write_all(&mut request, b"POST /folder/deep/0 HTTP/1.1\r\nhost: test\r\n\r\n").unwrap();
+
+    let mut crashes = 0;
+    let mut restart_crashed = |site: &mut Site| {
+        for at in 0..NAMES.len() {
+            if !site.nodes[at].runs() {
+                crashes += 1;
+                site.nodes[at] = site.start(at, &site.nodes[at].listen, NAMES.len());
+            }
+        }
+    };
+
+    // After four losses the next try is at least 43 s away.
+    until("doctor names the child", || {
+        restart_crashed(&mut site);
+        let (_, report) = client(&site.nodes[0], &["doctor"]);
+        when(report.contains("4 nodes were lost while they started deep"), report)
+    });
+    until("all nodes are back", || {
+        restart_crashed(&mut site);
+        when(site.http.iter().all(|address| std::net::TcpStream::connect(address).is_ok()), ())
+    });
+
+    for number in 0..CHILDREN {
+        until("the other children serve", || site.add(number % NAMES.len(), "tally", number, 1));
+    }
+    println!("{crashes} crashes");
+    assert!(site.nodes.iter_mut().all(Node::runs));
 }

@@ -92,6 +92,27 @@ impl Meter {
     }
 }
 
+/// A child whose `start` overflows the stack.
+struct Folder;
+
+fn descend(depth: u64) -> u64 {
+    let frame = std::hint::black_box([depth; 64]);
+    if depth == u64::MAX { 0 } else { descend(depth + 1) + frame[1] }
+}
+
+#[process_hub::child(kind = "folder")]
+impl Folder {
+    fn start() -> Self {
+        std::hint::black_box(descend(0));
+        Self
+    }
+
+    #[call]
+    fn size(&self) -> i64 {
+        0
+    }
+}
+
 /// If this process was started as a node, runs the service and then exits as `main` would.
 pub(super) fn run_if_asked() {
     let Ok(flags) = std::env::var("SERVICE") else { return };
@@ -109,12 +130,13 @@ async fn run(flags: &[&str]) -> Result<(), Box<dyn Error>> {
     let builder = Node::builder(value("--name"))
         .listen(value("--listen"))
         .advertise(value("--advertise"))
+        .data_dir(value("--data-dir"))
         .join(values("--join"));
 
     let serve = async |node: NodeHandle| {
         let database = Database(Arc::new(Mutex::new(Connection::open(value("--database"))?)));
         let hub = node.hub(HubConfig::new("demo".parse()?)).resource(database);
-        let hub = hub.child::<Tally>().child::<Session>().child::<Meter>();
+        let hub = hub.child::<Tally>().child::<Session>().child::<Meter>().child::<Folder>();
 
         let clients = TcpListener::bind(value("--http")).await?;
         let operators = TcpListener::bind(value("--admin")).await?;
@@ -141,6 +163,7 @@ async fn call(
             "tally" if amount == 0 => hub.get_or_start::<Tally>(id, ()).await?.total().await?,
             "tally" => hub.get_or_start::<Tally>(id, ()).await?.add(amount).await?,
             "session" => hub.get_or_start::<Session>(id, ()).await?.add(amount).await?,
+            "folder" => hub.get_or_start::<Folder>(id, ()).await?.size().await?,
             _ => {
                 let meter = hub.get_or_start::<Meter>(id, ()).await?;
                 meter.add(amount).await??

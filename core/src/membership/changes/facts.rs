@@ -13,6 +13,7 @@ use crate::sync::stream::Inbound;
 /// How the members of a view differ from those of the previous view.
 pub(crate) struct ViewChange {
     pub(crate) members_before: usize,
+    pub(crate) was_complete: bool,
     /// The members that are gone without a leave.
     pub(crate) lost: Vec<NodeId>,
     /// The new members that have run children without this node.

@@ -96,7 +96,13 @@ impl Membership {
         let (met, joined) = new.cloned().partition(was_apart);
 
         let lost = lost.iter().map(|member| member.node.clone()).collect();
-        ViewChange { members_before: before.len(), lost, met, joined }
+        ViewChange {
+            members_before: before.len(),
+            was_complete: self.topology.view.is_complete(),
+            lost,
+            met,
+            joined,
+        }
     }
 
     fn join_stage(&self) -> JoinStage {

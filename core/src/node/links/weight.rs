@@ -58,6 +58,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         }
         HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
         HubMessage::Leavers { members, .. } => members.len() * ENTRY_OVERHEAD,
+        HubMessage::Suspects(suspects) => suspects.iter().map(|it| REMOVAL_OVERHEAD + it.id.as_str().len()).sum(),
         HubMessage::Watch { sequences, .. } => sequences.len() * 8,
         HubMessage::Ended { ends, .. } => ends
             .iter()

@@ -7,6 +7,7 @@ mod failing;
 mod handovers;
 mod idle;
 mod streaks;
+pub(crate) mod suspects;
 pub(crate) mod visits;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

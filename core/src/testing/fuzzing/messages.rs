@@ -17,7 +17,7 @@ use crate::wire::protocol::{
     HubMessage, Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Recovery, Refusal, Refusals,
     RowState, Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, Wait, WireAbsence, WireAck, WireAssign,
     WireAttached, WireCast, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss,
-    WireMemory, WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireTerms,
+    WireMemory, WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireSuspect, WireTerms,
 };
 use bytes::Bytes;
 
@@ -216,6 +216,11 @@ impl Draw<'_> {
         let kind = self.spec(Vec::new()).kind;
         match self.below(5) {
             0 if self.coin() => HubMessage::Depositing,
+            0 if self.coin() => HubMessage::Suspects(self.some(|draw| WireSuspect {
+                id: draw.child(),
+                losses: draw.byte(),
+                wait: core::time::Duration::from_secs(draw.number()),
+            })),
             0 if self.coin() => HubMessage::LeaveAccount(LeaveAccount {
                 casts: number,
                 is_failure: self.coin(),

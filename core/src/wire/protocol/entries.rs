@@ -143,3 +143,14 @@ pub struct WireFailure {
     /// The reason for the failure.
     pub reason: SmolStr,
 }
+
+/// A child whose start may kill its node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct WireSuspect {
+    /// The child.
+    pub id: ChildId,
+    /// How many nodes were lost while they started the child.
+    pub losses: u8,
+    /// The time until the next try.
+    pub wait: core::time::Duration,
+}

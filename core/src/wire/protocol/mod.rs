@@ -42,7 +42,7 @@ pub use attached::{VersionedKey, VersionedMetadata, WireAttached, WireMetadata};
 pub use batch::{Batch, Prompt, Snapshot, WireAck};
 pub use call::{CallInquiry, CallReport, WireTrace};
 pub use entries::{
-    Assignment, Pause, RowState, WireAssign, WireDot, WireEntry, WireFailure, WireGone, WireRow, WireStop,
+    Assignment, Pause, RowState, WireAssign, WireDot, WireEntry, WireFailure, WireGone, WireRow, WireStop, WireSuspect,
 };
 pub use grant::{Act, Stamp, WireGrant};
 pub use handover::HandoverStep;
@@ -461,6 +461,8 @@ pub enum HubMessage {
     /// The sender leaves, and waits no longer for successors that serve: the homes are to find keepers for its states.
     /// Repeated until the sender has no state left.
     Depositing,
+    /// The children that were starting on nodes when those were lost, and that have not served since.
+    Suspects(#[serde(with = "bounded::list")] Vec<WireSuspect>),
 }
 
 impl HubMessage {

@@ -47,6 +47,14 @@ pub(crate) fn report(core: &process_hub_core::Hub, hub: &Hub) {
         Layer::of(hub).warn(FINDING_TTL, Symptom::new("slow_successor", "", &message, remedy));
     }
 
+    if let Some((id, losses @ 2..)) = core.worst_suspect() {
+        let message = format!("{losses} nodes were lost while they started {id}, so its next try is delayed");
+        let remedy = format!("look for a crash in those nodes' last log lines; mend its cause, or stop {id}");
+        // Finding `suspect_child` (warning): while a child whose start
+        //   [may have killed two nodes](../reference/rare-children.md#a-child-that-kills-its-node) has not served again
+        Layer::of(hub).warn(FINDING_TTL, Symptom::new("suspect_child", "", &message, &remedy));
+    }
+
     if let Some(WaitingState { id, reason, count, .. }) = core.waiting_state() {
         let message =
             format!("no instance of {id} serves, and its state waits here: {reason}; states that wait: {count}");
