@@ -16,8 +16,10 @@
 //! | `reconcile` | decides on each child that an input has queued |
 //! | `deposits` | the stages of a leave, and the holders of other leavers' states |
 //! | `migration`, `serving`, `instances`, `ends` | move, start and stop a local instance |
+//! | `heal` | the ranks of copies that have rivals, and the holds of their messages |
 //! | `trials` | whether this node can take the children that move here |
 //! | `rows`, `declarations` | change the registry |
+//! | `suspects` | the children whose starts may have killed a node |
 //! | `losses` | the losses of a leave |
 //! | `calls`, `defects`, `status` | routes of calls, defects of tables, and queries |
 
@@ -31,6 +33,7 @@ mod ends;
 mod events;
 mod explain;
 mod facts;
+mod heal;
 mod incarnations;
 mod inputs;
 mod instances;
@@ -52,6 +55,7 @@ mod status;
 mod steer;
 mod step;
 mod streams;
+mod suspects;
 #[cfg(test)]
 mod tests;
 mod timers;
@@ -82,6 +86,7 @@ use crate::placement::Placement;
 use crate::registry::{Key, Registry};
 use crate::request::Target;
 use crate::site::Site;
+use crate::site::supervision::suspects::Suspects;
 use crate::site::supervision::{FailureStreaks, Supervisor};
 use crate::step::outbox::Outbox;
 use crate::step::work::Work;
@@ -108,6 +113,7 @@ pub struct Hub {
     watches: Watches,
     ends: EndReasons,
     failure_streaks: FailureStreaks,
+    suspects: Suspects,
     /// See [`HubOptions::move_after_failures`].
     move_after_failures: BTreeMap<Kind, u32>,
     /// The losses that the node has yet to enter in its account. `None` unless the node leaves this hub.
@@ -191,6 +197,7 @@ impl Hub {
             move_after_failures: BTreeMap::new(),
             losses: None,
             failure_streaks: FailureStreaks::default(),
+            suspects: Suspects::default(),
             outbox: Outbox::of(config),
             work: Work::default(),
             defects: Defects::default(),

@@ -34,6 +34,7 @@ impl Hub {
     /// Makes the placement decision for a child if this node is its home, then carries out this node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
         self.trials.child_changed(&self.site, key);
+        self.review_rivals(step, key);
         let record = self.site.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::own_row).cloned();
@@ -193,6 +194,10 @@ impl Hub {
             return;
         }
 
+        if self.is_too_risky(key) {
+            return self.work.await_view(key);
+        }
+
         // The home withdraws the order once it learns of this node's refusal. Until then, the child stays untouched.
         if room.is_some() && self.placement.has_announced_failure_on(&self.site, key) {
             return;
@@ -286,6 +291,7 @@ impl Hub {
             let Some(pass) = self.work.next_pass() else { return };
             let looked = match pass.job {
                 Job::Reconcile => self.reconcile_pass(step, pass, left),
+                Job::Suspect => self.suspect_pass(step, pass, left),
                 Job::Sweep(host) => self.sweep_pass(step, pass, host, left),
             };
 

@@ -73,6 +73,14 @@ pub trait HubExt {
     #[must_use]
     fn has_unsent_restart(&self) -> bool;
     #[must_use]
+    fn may_be_taken_over(&self) -> bool;
+    #[must_use]
+    fn is_waking(&self) -> bool;
+    #[must_use]
+    fn holds_any_instance(&self) -> bool;
+    #[must_use]
+    fn holds_instance(&self, sequence: u64) -> bool;
+    #[must_use]
     fn keeps_messages_for(&self, id: &ChildId) -> bool;
     #[must_use]
     fn local_instance(&self, id: &ChildId) -> Option<u64>;
@@ -91,9 +99,31 @@ pub trait HubExt {
     fn waiting_state(&self) -> Option<WaitingState<'_>>;
     #[must_use]
     fn many_forgotten(&self) -> Option<usize>;
+    #[must_use]
+    fn worst_suspect(&self) -> Option<(&ChildId, u8)>;
 }
 
 impl HubExt for Hub {
+    #[inline]
+    fn may_be_taken_over(&self) -> bool {
+        Hub::may_be_taken_over(self)
+    }
+
+    #[inline]
+    fn is_waking(&self) -> bool {
+        Hub::is_waking(self)
+    }
+
+    #[inline]
+    fn holds_any_instance(&self) -> bool {
+        Hub::holds_any_instance(self)
+    }
+
+    #[inline]
+    fn holds_instance(&self, sequence: u64) -> bool {
+        Hub::holds_instance(self, sequence)
+    }
+
     #[inline]
     fn has_unsent_restart(&self) -> bool {
         Hub::has_unsent_restart(self)
@@ -147,6 +177,11 @@ impl HubExt for Hub {
     #[inline]
     fn waiting_state(&self) -> Option<WaitingState<'_>> {
         Hub::waiting_state(self)
+    }
+
+    #[inline]
+    fn worst_suspect(&self) -> Option<(&ChildId, u8)> {
+        Hub::worst_suspect(self)
     }
 
     #[inline]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use process_hub_core::Hub;
 use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::ChildId;
 
@@ -62,6 +63,13 @@ impl World {
             .is_some()
     }
 
+    /// Ends the idle time of a child's instance now.
+    pub(crate) fn report_idle(&mut self, host: HostId, id: &ChildId) {
+        if let Some(sequence) = self.hosts[host].children.sequence_of(id) {
+            self.send_child_event(host, sequence, ChildEvent::Idle);
+        }
+    }
+
     pub(super) fn child_step(&mut self, host: HostId, sequence: u64, step: ChildStep) {
         if self.strike_callback(host, sequence, step) {
             return;
@@ -98,6 +106,11 @@ impl World {
             }
             Outcome::Handled { operation, reply } => {
                 self.notify_oracles(&Seen::Applied { host, sequence, operation });
+                let round = self.hub(host).map_or(0, Hub::change_round);
+                if let Some(event) = self.hosts[host].children.report_change(sequence, round) {
+                    self.send_child_event(host, sequence, event);
+                }
+
                 self.check_room(host, sequence);
                 if let Some(event) = reply {
                     self.send_child_event(host, sequence, event);

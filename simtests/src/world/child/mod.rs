@@ -66,6 +66,8 @@ pub(crate) struct ChildFaults {
     /// No rates: the least time of every `begin_serving`, in microseconds, and the least size of every state.
     pub(crate) serving_time: u64,
     pub(crate) state_len: u64,
+    /// No rate: the children have no `merge`.
+    pub(crate) lacks_merge: bool,
     /// A hook handler sends a request while it handles the event.
     pub(crate) hook_requests: u32,
     /// The driver delays an instance's event, and all later child events on that host.
@@ -101,6 +103,8 @@ struct Instance {
     handled_count: u64,
     /// The operations that went into the state.
     operations: Vec<u64>,
+    /// The hub's change round in which the instance has last reported a change.
+    reported_round: u16,
     mailbox: VecDeque<Queued>,
     /// The node's wait for room in the mailbox.
     room_wait: Option<RoomWait>,
@@ -178,6 +182,15 @@ impl Children {
         self.instances.len()
     }
 
+    pub(crate) fn sequence_of(&self, id: &ChildId) -> Option<u64> {
+        self.instances.values().find(|it| it.id == *id).map(|it| it.sequence)
+    }
+
+    /// The operations that went into the state of a child's instance.
+    pub(crate) fn operations_of(&self, id: &ChildId) -> &[u64] {
+        self.instances.values().find(|it| it.id == *id).map_or(&[], |it| &it.operations)
+    }
+
     fn up(&mut self, sequence: u64) -> Option<&mut Instance> {
         self.instances.get_mut(&sequence).filter(|it| it.stage == Stage::Up)
     }
@@ -207,6 +220,7 @@ impl Children {
             is_stop_requested: false,
             handled_count: 0,
             operations: Vec::new(),
+            reported_round: 0,
             mailbox: VecDeque::new(),
             room_wait: None,
             is_handling: false,
