@@ -73,6 +73,17 @@ impl Hub {
         self.site.move_settings(&key).hands_over || self.site.moves_cold(&key)
     }
 
+    /// The latest time until which an instance that must move may still wait for its running work.
+    #[must_use]
+    pub(crate) fn work_deadline(&self, sequence: u64) -> Time {
+        // The snapshots of a locked hub and of a duplicate get no extra time.
+        let is_duplicate = self.migrations.source(sequence).is_some_and(|source| source.has_lost_conflict);
+        if is_duplicate || self.site.quorum().is_locked() {
+            return Time::ZERO;
+        }
+        self.migrations.end_of_work()
+    }
+
     pub(crate) fn lend_shortcut<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
         if self.site.presence().incarnations().is_past(shortcut.peer()) {
             return false;

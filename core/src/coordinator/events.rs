@@ -55,6 +55,10 @@ impl Hub {
                 .snapshot_is_pending(step, &self.site, sequence, attempt, is_busy),
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, Some(spec)),
+            ChildEvent::Working { has_work } => {
+                self.site.supervisor.note_work(sequence, has_work);
+                self.placement.review_deferral(step, &self.site.supervisor, sequence);
+            }
             ChildEvent::Idle => self.child_is_idle(step, sequence),
             ChildEvent::MayMove => self.placement.end_notice(step, &self.site.supervisor, sequence),
             ChildEvent::State { attempt, state, queued } => {

@@ -152,7 +152,14 @@ impl Hub {
         if mine.state == RowState::Running
             && !self.migrations.needs_state_now(&self.site, key)
             && (moves && awaits_casts
-                || self.placement.defers_move(step, &self.site, key, sequence, act.as_ref())
+                || self.placement.defers_move(
+                    step,
+                    &self.site,
+                    key,
+                    sequence,
+                    act.as_ref(),
+                    self.migrations.end_of_work(),
+                )
                 || self
                     .placement
                     .awaits_handlers(step.now, &self.site, key, sequence, act.as_ref()))

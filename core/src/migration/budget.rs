@@ -55,7 +55,7 @@ impl Migrations {
     }
 
     /// A node that deposits its states waits for no callback, but only for its processor, its links and its memory.
-    fn may_snapshot_for_deposit(&self) -> bool {
+    pub(super) fn may_snapshot_for_deposit(&self) -> bool {
         let asked = self.sources.tally(false).pending_snapshots;
         let has_memory = match self.usual_snapshot_size {
             Some(usual) => self.sources.kept_bytes().saturating_add(asked.saturating_mul(usual)) < MAX_KEPT_BYTES,

@@ -140,6 +140,13 @@ impl Migrations {
         self.leave.is_some()
     }
 
+    /// When the running work of instances must have ended: after half of a leave, and otherwise never.
+    pub(crate) fn end_of_work(&self) -> Time {
+        let mut stages = self.leave.iter().flat_map(|leave| leave.schedule);
+        let urgent = stages.find(|(stage, _)| *stage == LeaveStage::Urgent);
+        urgent.map_or(Time(u64::MAX), |(_, at)| at)
+    }
+
     /// Whether this leaving node ends all its copies at once, in order to deposit their states.
     pub(super) fn is_depositing(&self) -> bool {
         self.leave.as_ref().is_some_and(|leave| leave.deposits)

@@ -137,7 +137,9 @@ impl Migrations {
         }
 
         let budget = if yields { MoveBudget::Yield } else { MoveBudget::Snapshot };
-        if !self.admit_or_queue(site.config(), budget, key) {
+        // In a leave, running work has the same deadline in all copies, so a wait for a turn would shorten its time.
+        let skips_queue = self.is_leaving() && site.supervisor.has_work(sequence) && self.may_snapshot_for_deposit();
+        if !skips_queue && !self.admit_or_queue(site.config(), budget, key) {
             return;
         }
 

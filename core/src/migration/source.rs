@@ -42,7 +42,7 @@ pub(crate) struct Source {
     /// Set once a callback, or the lack of an owner, holds the state up.
     pub(super) wait: Option<Wait>,
     /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
-    pub(super) has_lost_conflict: bool,
+    pub(crate) has_lost_conflict: bool,
     /// The serial number of the view in which the child's home ordered this copy to move or to yield.
     pub(super) grant_view: u64,
     pub(super) sending: Option<Sending>,

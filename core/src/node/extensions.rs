@@ -79,6 +79,8 @@ pub trait HubExt {
     #[must_use]
     fn move_awaits_callback(&self, id: &ChildId) -> bool;
     #[must_use]
+    fn work_deadline(&self, sequence: u64) -> Time;
+    #[must_use]
     fn local_child(&self, sequence: u64) -> Option<&ChildId>;
     #[must_use]
     fn lookup_running(&self, id: &ChildId) -> Option<(Lookup, bool)>;
@@ -112,6 +114,11 @@ impl HubExt for Hub {
     #[inline]
     fn move_awaits_callback(&self, id: &ChildId) -> bool {
         Hub::move_awaits_callback(self, id)
+    }
+
+    #[inline]
+    fn work_deadline(&self, sequence: u64) -> Time {
+        Hub::work_deadline(self, sequence)
     }
 
     #[inline]

@@ -1,11 +1,12 @@
-//! Lets a busy instance defer its move, up to a limit. The grant stays valid meanwhile, as it does when a move waits
-//! because too many others are in progress (rule M4 in `docs/internals/placement.md`).
+//! Lets a busy instance defer its move: up to its own limit, or for its running work. The grant stays valid meanwhile,
+//! as it does when a move waits because too many others are in progress (rule M4 in `docs/internals/placement.md`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use smol_str::SmolStr;
 
+use crate::api::host::work;
 use crate::config::{Migration, Model};
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
@@ -30,12 +31,8 @@ struct Deferral {
     limit: Duration,
     /// When the move was first deferred. A new limit also counts from then, so asking again cannot defer it for ever.
     since: Option<Time>,
-}
-
-impl Deferral {
-    fn until(self) -> Option<Time> {
-        self.since.map(|since| since + self.limit)
-    }
+    /// The end of the present wait.
+    until: Option<Time>,
 }
 
 impl Deferrals {
@@ -52,8 +49,12 @@ impl Deferrals {
 
     /// Whether a move waits for this instance.
     pub(crate) fn delays_move(&self, sequence: u64) -> bool {
-        let until = self.by_instance.get(&sequence).and_then(|deferral| deferral.until());
+        let until = self.by_instance.get(&sequence).and_then(|deferral| deferral.until);
         until.is_some_and(|until| self.due.contains(&(until, sequence)))
+    }
+
+    fn get(&self, sequence: u64) -> Deferral {
+        self.by_instance.get(&sequence).copied().unwrap_or_default()
     }
 
     /// Replaces an instance's deferral, and cancels its timer.
@@ -63,7 +64,7 @@ impl Deferrals {
         } else {
             self.by_instance.insert(sequence, deferral)
         };
-        if let Some(until) = before.and_then(Deferral::until) {
+        if let Some(until) = before.and_then(|deferral| deferral.until) {
             self.due.remove(&(until, sequence));
         }
     }
@@ -96,15 +97,24 @@ impl Placement {
         sequence: u64,
         limit: Duration,
     ) {
-        let Some(local) = supervisor.get(sequence) else { return };
-        let since = self.deferrals.by_instance.get(&sequence).and_then(|deferral| deferral.since);
-        self.deferrals.set(sequence, Deferral { limit, since });
-        if since.is_some() {
+        if supervisor.get(sequence).is_some() {
+            self.deferrals.set(sequence, Deferral { limit, ..self.deferrals.get(sequence) });
+            self.review_deferral(step, supervisor, sequence);
+        }
+    }
+
+    /// Decides again whether a deferred move must wait, because the instance's reasons have changed.
+    pub(crate) fn review_deferral(&mut self, step: &mut Step<'_>, supervisor: &Supervisor, sequence: u64) {
+        let deferral = self.deferrals.get(sequence);
+        if let Some(local) = supervisor.get(sequence)
+            && deferral.since.is_some()
+        {
+            self.deferrals.set(sequence, Deferral { until: None, ..deferral });
             step.queue_reconcile(&local.key);
         }
     }
 
-    /// Whether `act` is a move that the running instance defers.
+    /// Whether `act` is a move that the running instance defers. Its running work must be over by `end_of_work`.
     pub(crate) fn defers_move(
         &mut self,
         step: &mut Step<'_>,
@@ -112,29 +122,44 @@ impl Placement {
         key: &Key,
         sequence: u64,
         act: Option<&Act>,
+        end_of_work: Time,
     ) -> bool {
-        let Some(&Deferral { limit, since }) = self.deferrals.by_instance.get(&sequence) else { return false };
+        let Deferral { limit, since, .. } = self.deferrals.get(sequence);
+        let has_work = site.supervisor.has_work(sequence);
+        if limit.is_zero() && since.is_none() && !has_work {
+            return false;
+        }
+
         let moves = match act {
             Some(Act::Keep { yields: false } | Act::HandOver(..)) => true,
             Some(Act::End(StopReason::Moved)) => site.moves_cold(key),
             _ => false,
         };
 
-        if !moves {
+        // Work is worth finishing even if no other node takes the child.
+        let cuts_work = has_work && (moves || act == Some(&Act::End(StopReason::Leaving)));
+
+        if !moves && !cuts_work {
             if since.is_some() && site.view.is_complete() && self.decision(site, key).is_at_rest() {
                 // The move was cancelled, so the next move gets the whole limit again.
-                self.deferrals.set(sequence, Deferral { limit, since: None });
+                self.deferrals.set(sequence, Deferral { limit, since: None, until: None });
             }
             return false;
         }
 
         let began = since.unwrap_or(step.now);
-        if began + limit <= step.now {
+        let mut until = if moves { began + limit } else { began };
+        if cuts_work {
+            until = until.max(work::last_seconds_before(end_of_work.min(began + work::LONGEST_WAIT)));
+        }
+        if until <= step.now {
+            self.deferrals.set(sequence, Deferral { limit, since, until: None });
             return false;
         }
 
-        self.deferrals.set(sequence, Deferral { limit, since: Some(began) });
-        self.deferrals.due.insert((began + limit, sequence));
+        self.deferrals
+            .set(sequence, Deferral { limit, since: Some(began), until: Some(until) });
+        self.deferrals.due.insert((until, sequence));
         if let Some(node) = site.successor(key)
             && since.is_none()
         {

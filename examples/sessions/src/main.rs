@@ -39,9 +39,7 @@ async fn main() -> anyhow::Result<()> {
         .service_grace(Duration::from_secs(10));
 
     let service = async |node: NodeHandle| {
-        // A handover spends at most half of this timeout on `Session::REPLY_GRACE`.
-        let migration = "hot:state_query_timeout=10s".parse::<Migration>()?;
-        let config = HubConfig { migration, ..HubConfig::new("sessions".parse()?) };
+        let config = HubConfig { migration: Migration::hot_swap(), ..HubConfig::new("sessions".parse()?) };
         let hub = node.hub(config).resource(store).child::<Session>().start().await?;
         Admin::new(node.clone()).serve(bind(admin).await?)?;
         hub.ready().await?;

@@ -76,8 +76,6 @@ impl Session {
 
 impl Child for Session {
     const KIND: &'static str = "session";
-    // A move fails the deferred replies that outlast this. The database may be slow, so wait as long as callers do.
-    const REPLY_GRACE: Duration = Duration::from_secs(5);
     type Args = ();
     type Message = Request;
     type Reply = Response;

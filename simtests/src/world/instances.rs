@@ -45,11 +45,16 @@ impl World {
             .end_hangs(context!(self), self.hosts[host].starts_fail);
     }
 
-    /// Lets the instances that are up on `host` defer their moves for up to `limit`. Zero ends their deferrals.
+    /// Lets the instances that are up on `host` defer their moves for up to `limit`, or every other one for its
+    /// running work. Zero ends their deferrals.
     pub(super) fn defer_moves(&mut self, host: HostId, limit: Duration) {
         for sequence in self.hosts[host].children.defer_moves(!limit.is_zero()) {
             self.count("child_defers_move");
-            self.defer_arrival(host, Arrival::DeferMove { sequence, limit });
+            if sequence % 2 == 0 {
+                self.send_child_event(host, sequence, ChildEvent::Working { has_work: !limit.is_zero() });
+            } else {
+                self.defer_arrival(host, Arrival::DeferMove { sequence, limit });
+            }
         }
     }
 

@@ -462,6 +462,12 @@ pub enum ChildEvent {
         /// After an error the instance must go on handling nothing. The core then stops it, or asks for its state.
         result: Result<(), SmolStr>,
     },
+    /// The instance's background work has begun or ended. A move waits for a moment without such work, for less than
+    /// 30 s, and in a leave for less than half of the timeout. The instance serves meanwhile.
+    Working {
+        /// Whether any work is under way now.
+        has_work: bool,
+    },
 }
 
 /// A message that an instance has not handled.

@@ -6,3 +6,4 @@ pub mod resend;
 pub mod room;
 pub mod saves;
 pub mod tcp;
+pub mod work;

@@ -107,6 +107,7 @@ impl Ledger {
             }
             Loss::Tasks(count) => {
                 account.tasks = account.tasks.saturating_add(count);
+                account.is_failure |= !is_expected;
                 false
             }
         };
@@ -141,7 +142,7 @@ impl Ledger {
                 "children have ended with this node for good: other nodes are up, and none took them"
             } else {
                 "the leave has lost work: keep another node up and in reach, and give the leave more time than the \
-                 longest callback and the transfers need"
+                 longest callback, the tasks and the transfers need"
             };
             crate::util::log::error!(%hub, children, states, casts, callbacks, tasks, "{text}");
         } else if self.unplaced > 0 {
@@ -189,7 +190,7 @@ mod tests {
             (&plain, Takers, &[Casts(3)], 1, true),
             (&plain, Takers, &[Running, State, Casts(3), Callbacks(1)], 1, true),
             (&plain, Takers, &[Callbacks(1)], 0, true),
-            (&plain, Takers, &[Tasks(2)], 0, false),
+            (&plain, Takers, &[Tasks(2)], 0, true),
             (&plain, Takers, &[Unplaced], 0, false),
             (&plain, Takers, &[Unplaced, State], 1, true),
             (&plain, NonTakers, &[Unplaced], 1, true),

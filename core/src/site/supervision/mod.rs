@@ -34,6 +34,8 @@ pub(crate) struct LocalInstance {
     pub(crate) is_kept_state: bool,
     /// The instance has not started yet, because it waits for a back-off to end.
     pub(crate) awaits_backoff: bool,
+    /// The instance has background work that a move would cut off.
+    pub(crate) has_work: bool,
 }
 
 impl LocalInstance {
@@ -88,7 +90,13 @@ impl Supervisor {
         self.sequence += 1;
         self.instances.insert(
             self.sequence,
-            LocalInstance { key, stop_reason: None, is_kept_state: false, awaits_backoff: false },
+            LocalInstance {
+                key,
+                stop_reason: None,
+                is_kept_state: false,
+                awaits_backoff: false,
+                has_work: false,
+            },
         );
         self.starting.insert(self.sequence);
         self.sequence
@@ -99,7 +107,13 @@ impl Supervisor {
         self.sequence += 1;
         self.instances.insert(
             self.sequence,
-            LocalInstance { key, stop_reason: None, is_kept_state: false, awaits_backoff: true },
+            LocalInstance {
+                key,
+                stop_reason: None,
+                is_kept_state: false,
+                awaits_backoff: true,
+                has_work: false,
+            },
         );
         self.placeholder_count += 1;
         self.sequence
@@ -153,6 +167,16 @@ impl Supervisor {
     /// Records that an instance is up.
     pub(crate) fn note_instance_up(&mut self, sequence: u64) {
         self.starting.remove(&sequence);
+    }
+
+    pub(crate) fn note_work(&mut self, sequence: u64, has_work: bool) {
+        if let Some(local) = self.instances.get_mut(&sequence) {
+            local.has_work = has_work;
+        }
+    }
+
+    pub(crate) fn has_work(&self, sequence: u64) -> bool {
+        self.get(sequence).is_some_and(|local| local.has_work)
     }
 
     pub(crate) fn is_starting(&self, sequence: u64) -> bool {

@@ -64,10 +64,11 @@ impl Draw<'_> {
 
     /// Draws a driver's report about a mailbox, belongings or a move, which the node may not expect.
     fn mail_input(&mut self) -> Input {
-        let event = match self.below(5) {
+        let event = match self.below(6) {
             0 => return Input::Dropped { hub: hub(), id: self.child(), cause: DropCause::Ended, count: self.number() },
             1 => ChildEvent::Room { free: self.short() },
             2 => ChildEvent::SnapshotPending { attempt: self.short(), is_busy: self.below(2) == 0 },
+            5 => ChildEvent::Working { has_work: self.coin() },
             4 => ChildEvent::ServingBegun { result: if self.coin() { Ok(()) } else { Err("no".into()) } },
             _ => {
                 let belongings = Belongings { timers: self.raw(4).into(), ..Belongings::default() }.into();

@@ -147,6 +147,8 @@ fn child(event: &ChildEvent) -> String {
         ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
         ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
         ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
+        ChildEvent::Working { has_work: true } => "has running work".to_owned(),
+        ChildEvent::Working { has_work: false } => "has finished its work".to_owned(),
         ChildEvent::Idle => "is idle".to_owned(),
         ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
         ChildEvent::State { state: Ok(state), .. } => {

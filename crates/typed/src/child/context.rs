@@ -7,7 +7,7 @@ use std::task::{self, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use process_hub_core::Time;
-use process_hub_core::driver::ExitReason;
+use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Restart, Role};
 use smol_str::SmolStr;
@@ -225,9 +225,11 @@ impl<C: Child> Context<C> {
     /// Results arrive in the order in which their tasks finish.
     ///
     /// The task is dropped when the instance ends, before the hub learns that the instance has ended. A panic in the
-    /// task fails the instance. The task also runs in a standby. A handover waits up to [`Child::REPLY_GRACE`] for the
-    /// result, and the node reports a task that a move cuts off. For a connection or an endless loop, use
-    /// [`Context::attach_stream`] or [`Context::attach_task`].
+    /// task fails the instance. The task also runs in a standby.
+    ///
+    /// The task keeps the child from being idle, and a move waits for it: about 30 s at most, and in a leave half of the
+    /// timeout. The node reports a task that a move then cuts off, and a leave fails for it. So for a connection or an
+    /// endless loop, use [`Context::attach_stream`] or [`Context::attach_task`].
     #[cfg_attr(not(doctest), doc = include_str!("../examples/spawn.md"))]
     pub fn spawn<T: Send + 'static>(
         &mut self,
@@ -243,6 +245,13 @@ impl<C: Child> Context<C> {
     /// [`Context::spawn`] for a task whose result is a message for [`Child::handle`]. The message is not encoded.
     pub fn spawn_message(&mut self, work: impl Future<Output = C::Message> + Send + 'static) {
         self.spawn_event(async { Event::Message(work.await) });
+    }
+
+    /// How many tasks this instance has spawned, and has not had the result of. Attached and cancelled tasks do not
+    /// count. Use this to limit the tasks: a count in a field would move with the state, but the tasks do not.
+    #[must_use]
+    pub fn task_count(&self) -> usize {
+        self.mailbox.open_tasks.count() as usize
     }
 
     fn spawn_event(&mut self, work: impl Future<Output = Event<C>> + Send + 'static) {
@@ -368,8 +377,16 @@ impl<C: Child> Context<C> {
         self.token = token;
     }
 
-    /// Reports the result of [`Child::defer_move`] to the driver, if it has changed.
+    /// Reports the result of [`Child::defer_move`] to the driver, if it has changed. Likewise reports whether the instance
+    /// has running work.
     pub(crate) fn report_move_deferral(&mut self, child: &C) {
+        let has_work = self.has_work();
+        if let Some(background) = &mut self.background
+            && std::mem::replace(&mut background.has_reported_work, has_work) != has_work
+        {
+            self.hub.shared().report(self.sequence, ChildEvent::Working { has_work });
+        }
+
         let limit = child.defer_move();
         let deferral = match limit {
             Some(_) => Some(self.background.get_or_insert_default().deferral.get_or_insert_default()),

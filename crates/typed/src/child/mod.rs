@@ -102,9 +102,9 @@ pub trait Child: Sized + Send + 'static {
     /// How many messages the mailbox holds. Default: `None`, for the node's `mailbox_capacity`. Values below 2 count as 2.
     const MAILBOX_CAPACITY: Option<u32> = None;
     /// The hub removes a child that has had no message for this long, whatever its restart rule. That happens up to a
-    /// quarter later, and not while the child owes a reply, has a [deadline](Context::set_timer) or
-    /// [defers its move](Child::defer_move). An event of a subscription counts as a message, but the child's own
-    /// timers and tasks do not. Default: `None`, so the child stays.
+    /// quarter later, and not while the child owes a reply, runs a [task](Context::spawn), has a
+    /// [deadline](Context::set_timer) or [defers its move](Child::defer_move). An event of a subscription counts as a
+    /// message, but the child's other timers and its attached tasks and streams do not. Default: `None`, so the child stays.
     ///
     /// A handle from [`Hub::get_or_start`](crate::Hub::get_or_start) starts such a child again for its next message.
     const IDLE_TIMEOUT: Option<Duration> = None;
@@ -183,7 +183,7 @@ pub trait Child: Sized + Send + 'static {
 
     /// Return a time limit to defer a move to another node. The instance then keeps serving until this returns `None`,
     /// or until the limit has passed since the move was first due. The node calls this after each callback, so keep it
-    /// cheap. Default: `None`.
+    /// cheap. Default: `None`. A move waits for [tasks](Context::spawn) and streamed replies without this.
     ///
     /// A deferral delays rebalancing, [`Operator::migrate`](crate::Operator::migrate), a drain, and the node's leaving
     /// the cluster (up to its deadline, or with handover for half of its time). It does not delay a stop, the reaction to a lost quorum, or a move
@@ -209,10 +209,11 @@ pub trait Child: Sized + Send + 'static {
     #[doc(hidden)]
     fn __show_event(_: &mut impl MovedType) {}
 
-    /// How long a handover waits for replies that were deferred with [`Context::reply_later`], and for the tasks of
-    /// [`Context::spawn`]. The wait is at most half of the migration's `state_query_timeout`, and of the time that a
-    /// leave has left. The results of tasks are handled meanwhile, and while a reply is owed, so are timers and streams.
-    /// New messages wait for the successor.
+    /// How long a handover waits for replies that were deferred with [`Context::reply_later`]. The wait is at most half
+    /// of the migration's `state_query_timeout`, and of the time that a leave has left. Timers, streams and the results
+    /// of tasks are handled meanwhile, and new messages wait for the successor.
+    ///
+    /// A reply that a [task](Context::spawn) produces needs no grace, because a move waits longer for the task.
     const REPLY_GRACE: Duration = Duration::from_secs(1);
 
     /// Returns the state for the instance that is about to replace this one. After this call the instance handles no

@@ -17,7 +17,7 @@ use process_hub_core::status::{NotReady, Phase};
 use process_hub_core::steering::Steered;
 use smol_str::SmolStr;
 
-use crate::event_loop::children::{NewInstance, unfit};
+use crate::event_loop::children::{NewInstance, StopOrder, unfit};
 use crate::event_loop::reporting::refusals;
 use crate::event_loop::{Caller, Driver};
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
@@ -177,14 +177,19 @@ impl Driver {
             now + deadline.since(now) / u32::try_from(waves).unwrap_or(u32::MAX)
         };
         let leave_by = self.node.leave_deadline(&hub).map(share);
+        let work_by = self.work_deadline(&hub, sequence);
         self.children
-            .freeze(&hub, sequence, Freeze { attempt, until: now + timeout, timeout, leave_by });
+            .freeze(&hub, sequence, Freeze { attempt, until: now + timeout, timeout, leave_by, work_by });
         self.hurry_instance(&hub, sequence);
 
         // The last snapshot of a locked hub gets no more time, so a report would only mislead the task.
         if self.node.hub(&hub).is_some_and(|core| !core.is_locked()) {
             self.children.watch_snapshot(now, hub, sequence, timeout);
         }
+    }
+
+    fn work_deadline(&self, hub: &HubId, sequence: u64) -> Time {
+        self.node.hub(hub).map_or(Time::ZERO, |core| core.work_deadline(sequence))
     }
 
     fn stop_instance(
@@ -210,7 +215,10 @@ impl Driver {
             self.journal.record_stop(core, &id, why, counter, loses_state);
         }
 
-        self.children.stop(&hub, id, sequence, why, now, deadline);
+        // The other half of the time is for the child's `stop`.
+        let work_by = self.work_deadline(&hub, sequence).min(now + deadline / 2);
+        self.children
+            .stop(&hub, id, sequence, StopOrder { why, within: deadline, work_by }, now);
         self.hurry_instance(&hub, sequence);
     }
 

@@ -475,7 +475,7 @@ impl Driver {
 
         // Before the core's timers, one of which may be the timeout that the report suspends.
         for _ in 0..limits::PASS {
-            let Some(report) = self.children.next_pending_snapshot(now) else { break };
+            let Some(report) = self.children.next_pending_snapshot(&self.node, now) else { break };
             self.handle(now, report);
         }
 

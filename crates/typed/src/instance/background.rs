@@ -15,8 +15,8 @@ use crate::child::context::Context;
 use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;
 use crate::instance::deferral::MoveDeferral;
-use crate::instance::mailbox::Freeze;
-use crate::instance::progress::{OpenTask, OpenTasks};
+use crate::instance::grace::Grace;
+use crate::instance::progress::OpenTask;
 use crate::instance::reply::DeferredReplies;
 use crate::instance::sources::Sources;
 use crate::instance::timers::Timers;
@@ -38,13 +38,14 @@ pub(crate) enum Event<C: Child> {
 pub(crate) struct Background<C: Child> {
     /// How many streamed replies are under way.
     pub(crate) streamed_replies: u32,
+    /// Whether the core's latest report says that the instance has running work.
+    pub(crate) has_reported_work: bool,
     pub(crate) timers: Timers<Event<C>>,
     pub(crate) tasks: Option<Tasks<C>>,
     pub(crate) sources: Option<Box<Sources<Event<C>>>>,
     pub(crate) watches: Option<Box<Watches>>,
     pub(crate) deferred: Option<Arc<DeferredReplies<C>>>,
-    /// A handover that waits for deferred replies and tasks, and the timer that limits the wait.
-    pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
+    pub(crate) grace: Option<Box<Grace>>,
     pub(crate) deferral: Option<Box<MoveDeferral>>,
     #[cfg(feature = "streams")]
     pub(crate) publishing: Option<crate::streams::PublishGuard>,
@@ -58,12 +59,13 @@ impl<C: Child> Default for Background<C> {
     fn default() -> Self {
         Self {
             streamed_replies: 0,
+            has_reported_work: false,
             timers: Timers::default(),
             tasks: None,
             sources: None,
             watches: None,
             deferred: None,
-            handover: None,
+            grace: None,
             deferral: None,
             #[cfg(feature = "streams")]
             publishing: None,
@@ -122,19 +124,6 @@ impl<C: Child> Background<C> {
         self.sources
             .as_mut()
             .map_or(Poll::Pending, |sources| sources.poll_open_task(cx))
-    }
-
-    /// Takes the waiting handover once all deferred replies are sent and no task is open, or the wait has timed out.
-    /// Only the instance's own actions close a task, so the count needs no waker.
-    pub(crate) fn due_handover(&mut self, tasks: &OpenTasks, cx: &mut task::Context<'_>) -> Option<Freeze> {
-        let deferred = self.deferred.as_ref();
-        let due = self.handover.take_if(|waiting| {
-            let (_, timeout) = &mut **waiting;
-            let is_answered = deferred.is_none_or(|deferred| deferred.poll_answered(cx).is_ready());
-            is_answered && tasks.count() == 0 || timeout.as_mut().poll(cx).is_ready()
-        });
-        let (freeze, _) = *due?;
-        Some(freeze)
     }
 }
 

@@ -18,21 +18,8 @@ use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome,
 use crate::observe::witness::Narrator;
 use crate::runtime::wait::yield_now;
 
-/// Delays a handover until the child has sent its deferred replies, and has handled the results of its tasks. Returns
-/// `freeze` if there is no need to wait.
-pub(super) fn begin_grace<C: Child>(ctx: &mut Context<C>, mut freeze: Freeze) -> Option<Freeze> {
-    if ctx.deferred_replies().is_none() && ctx.mailbox.open_tasks.count() == 0 {
-        return Some(freeze);
-    }
-
-    renew_if_busy(ctx, &mut freeze);
-    let wait = ctx.sleep(C::REPLY_GRACE.min(freeze.spare_time(ctx.node_time())));
-    ctx.background.get_or_insert_default().handover = Some(Box::new((freeze, Box::pin(wait))));
-    None
-}
-
 /// The core's timeout does not run while the instance is busy, so neither does the task's.
-fn renew_if_busy<C: Child>(ctx: &Context<C>, freeze: &mut Freeze) {
+pub(super) fn renew_if_busy<C: Child>(ctx: &Context<C>, freeze: &mut Freeze) {
     if ctx.mailbox.snapshot.is_busy() {
         freeze.until = ctx.node_time() + freeze.timeout;
     }

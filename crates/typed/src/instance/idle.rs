@@ -18,12 +18,8 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
     let mailbox = mailbox.clone();
     let at = ctx.node_time() + period;
     let tick = move |_: &mut C, ctx: &mut Context<C>| {
-        let streams = ctx
-            .background
-            .as_ref()
-            .is_some_and(|background| background.streamed_replies > 0);
-        let owes_replies = streams || ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
-        mailbox.count_idle_tick(owes_replies || ctx.has_deadline());
+        let owes_replies = ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
+        mailbox.count_idle_tick(owes_replies || ctx.has_work() || ctx.has_deadline());
 
         if mailbox.is_idle() {
             super::report(ctx, ChildEvent::Idle);

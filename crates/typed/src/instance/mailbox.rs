@@ -78,6 +78,8 @@ pub(crate) enum NextAction {
     Role(Role, Token),
     /// Prepare the child's state for a successor, and handle no more messages.
     Freeze(Freeze),
+    /// The snapshot is needed now, so wait no longer for running work.
+    CutWork,
     /// Adopt or merge the state of another copy of the child.
     AcceptState(AcceptState),
     /// Handle a message.
@@ -95,6 +97,8 @@ pub(crate) struct Freeze {
     pub(crate) timeout: Duration,
     /// The deadline of the node's leave.
     pub(crate) leave_by: Option<Time>,
+    /// The latest time until which the instance may wait for its running work.
+    pub(crate) work_by: Time,
 }
 
 impl Freeze {
@@ -124,6 +128,8 @@ pub(crate) struct Mailbox {
     killed: AtomicBool,
     /// Whether the driver waits for the task to take a message.
     is_room_awaited: AtomicBool,
+    /// Whether the instance has stopped for a move or a leave.
+    has_moved: AtomicBool,
     /// How often the idle timer has fired since the last message.
     idle_ticks: AtomicU8,
     pub(crate) progress: CallbackProgress,
@@ -173,6 +179,9 @@ struct PendingCommands {
     role: Option<(Role, Token)>,
     freeze: Option<Freeze>,
     accept_state: Option<AcceptState>,
+    cut_work: bool,
+    /// The latest time until which a stop for a move may wait for running work.
+    work_by: Option<Time>,
 }
 
 /// The outcome of [`Mailbox::push_call`].
@@ -275,6 +284,37 @@ impl Mailbox {
         state.take_waker(WaitsFor::Command)
     }
 
+    /// Like [`Mailbox::stop`], but lets the instance wait for its running work until `work_by`.
+    #[must_use]
+    pub(crate) fn stop_after_work(&self, why: StopReason, work_by: Time) -> Option<Waker> {
+        let mut state = self.state();
+        state.stop.get_or_insert(why);
+        state.commands.get_or_insert_default().work_by = Some(work_by);
+        state.take_waker(WaitsFor::Command)
+    }
+
+    /// The deadline of [`Mailbox::stop_after_work`], right after the task has read that stop.
+    pub(super) fn work_deadline_of_stop(&self) -> Option<Time> {
+        self.state().commands.as_ref()?.work_by
+    }
+
+    /// Ends a frozen instance's wait for its running work.
+    pub(crate) fn cut_work(&self) {
+        self.command(|commands| commands.cut_work = true);
+    }
+
+    pub(super) fn note_moved(&self) {
+        self.has_moved.store(true, Ordering::Relaxed);
+    }
+
+    #[cfg_attr(
+        not(feature = "streams"),
+        expect(dead_code, reason = "only a streamed reply names the cause of its end")
+    )]
+    pub(crate) fn has_moved(&self) -> bool {
+        self.has_moved.load(Ordering::Relaxed)
+    }
+
     /// Notifies the instance of its role, ahead of any queued message.
     pub(crate) fn set_role(&self, role: Role, token: Token) {
         self.command(|commands| {
@@ -299,6 +339,7 @@ impl Mailbox {
     pub(crate) fn begin(&self, token: Token) {
         self.command(|commands| {
             commands.freeze = None;
+            commands.cut_work = false;
             commands.begin = Some(token);
         });
     }
@@ -516,7 +557,11 @@ impl PendingCommands {
             return Some(NextAction::AcceptState(take));
         }
 
-        self.freeze.take().map(NextAction::Freeze)
+        if let Some(freeze) = self.freeze.take() {
+            return Some(NextAction::Freeze(freeze));
+        }
+
+        std::mem::take(&mut self.cut_work).then_some(NextAction::CutWork)
     }
 }
 

@@ -28,12 +28,12 @@
 //! | | | `Freeze` | frozen |
 //! | serving | handles messages, timers and the results of tasks | `Freeze` | frozen |
 //! | | | the child's own wish to end | stopping |
-//! | frozen | awaits deferred replies and tasks, runs `prepare_handover`, and reports `State` | `Begin` | beginning |
+//! | frozen | awaits running work and deferred replies, runs `prepare_handover`, and reports `State` | `Begin` | beginning |
 //! | stopping | runs `stop` | the callback's return | ended |
 //! | ended | drops the child, awaits its spawned tasks, and reports `Exited` or `StartFailed` | | |
 //!
 //! `Begin`, `Serve`, `Freeze` and `Stop` are commands ([`NextAction`]). `Stop` leads from every state after starting to
-//! stopping. A panic or a kill ends the instance without `stop`.
+//! stopping, in a move after the same [`grace`]. A panic or a kill ends the instance without `stop`.
 //!
 //! The loop kills an instance shortly before its stop deadline. A callback that blocks its thread survives the kill, so
 //! at the deadline the loop reports the end itself, unless the hub has chosen [`OnBlocked::Wait`](crate::OnBlocked).
@@ -53,6 +53,7 @@ pub(crate) mod belongings;
 pub(crate) mod current;
 pub(crate) mod deferral;
 pub(crate) mod direct;
+mod grace;
 mod handover;
 mod idle;
 pub(crate) mod mailbox;
@@ -74,7 +75,7 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll};
 
-use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
+use process_hub_core::driver::{ChildEvent, DropCause, ExitReason, StopReason};
 use process_hub_core::id::{ChildId, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
@@ -86,6 +87,7 @@ use crate::child::{Child, ChildError, StartCause, StopCause, truncated};
 use crate::instance::background::Event;
 use crate::instance::beginning::Duty;
 use crate::instance::direct::message::{Call, Cast};
+use crate::instance::grace::AfterGrace;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
 use crate::instance::reply::Caller;
 use crate::observe::spans::Callback;
@@ -395,7 +397,7 @@ impl<C: Child> LiveInstance<C> {
 
     /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping. After that,
     /// messages alternate with the child's own events (timers and task results). Unless the instance serves, neither
-    /// messages nor events are handled, except that events still run during the grace of a handover.
+    /// messages nor events are handled, except that events still run during the grace of a move.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self { ctx, mailbox, last_was_message, callbacks_since_yield, should_park, .. } = self;
         let is_serving = ctx.duty == Duty::Serving;
@@ -416,22 +418,24 @@ impl<C: Child> LiveInstance<C> {
             }
         }
 
-        if let Poll::Ready(next) = mailbox.poll_next(is_serving, cx) {
+        if !is_serving && matches!(ctx.grace(), Some(AfterGrace::Stop(_))) {
+            // The stop has overtaken any other command.
+            if mailbox.poll_killed(cx).is_ready() {
+                return Poll::Ready(Todo::Inbox(NextAction::Killed));
+            }
+        } else if let Poll::Ready(next) = mailbox.poll_next(is_serving, cx) {
             return Poll::Ready(Todo::Inbox(next));
         }
 
-        if let Some(background) = &mut ctx.background {
-            if let Some(freeze) = background.due_handover(&mailbox.open_tasks, cx) {
-                return Poll::Ready(Todo::Prepare(freeze));
-            }
-
-            // A deferred reply may depend on any event. Without one, the grace begins no new work.
-            let is_in_grace = background.handover.is_some();
-            let owes_replies = || background.deferred.as_ref().is_some_and(|deferred| deferred.owes_replies());
-            let polled = if is_serving || is_in_grace && owes_replies() {
+        if ctx.background.is_some() {
+            let polled = if is_serving {
                 ctx.poll_event(cx)
-            } else if is_in_grace {
-                background.poll_task_result(cx)
+            } else if ctx.grace().is_some() {
+                match ctx.take_ended_grace(cx) {
+                    Some(AfterGrace::Snapshot(freeze)) => return Poll::Ready(Todo::Prepare(freeze)),
+                    Some(AfterGrace::Stop(why)) => return Poll::Ready(Todo::Stop(why)),
+                    None => ctx.poll_event_in_grace(cx),
+                }
             } else {
                 Poll::Pending
             };
@@ -476,7 +480,7 @@ impl<C: Child> LiveInstance<C> {
                 ctx.duty = Duty::Frozen;
                 // A child that has failed to resume gets another try, since only its value has the state.
                 ctx.take_failure();
-                match handover::begin_grace(ctx, freeze) {
+                match ctx.begin_grace_of_snapshot(freeze) {
                     Some(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
                     None => Box::pin(ready(Outcome::Done)),
                 }
@@ -487,7 +491,7 @@ impl<C: Child> LiveInstance<C> {
                 ctx.duty = Duty::Beginning;
                 ctx.set_token(token);
                 if let Some(background) = &mut ctx.background {
-                    background.handover = None;
+                    background.grace = None;
                 }
                 Box::pin(beginning::begin_serving(child, ctx, mailbox))
             }
@@ -495,7 +499,12 @@ impl<C: Child> LiveInstance<C> {
                 ctx.serve();
                 Box::pin(ready(Outcome::Done))
             }
-            Todo::Inbox(NextAction::Stop(why)) => {
+            Todo::Inbox(NextAction::CutWork) => {
+                ctx.cut_wait_for_work();
+                Box::pin(ready(Outcome::Done))
+            }
+            Todo::Inbox(NextAction::Stop(why)) if ctx.begin_grace_of_stop(why) => Box::pin(ready(Outcome::Done)),
+            Todo::Inbox(NextAction::Stop(why)) | Todo::Stop(why) => {
                 let cause = ctx.take_failure().unwrap_or(StopCause::Told(why));
                 Box::pin(stop(child, ctx, mailbox, cause))
             }
@@ -507,6 +516,10 @@ impl<C: Child> LiveInstance<C> {
 /// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
     belongings::report_left_behind(ctx, mailbox, &cause);
+    if matches!(cause, StopCause::Told(StopReason::Moved | StopReason::Leaving)) {
+        mailbox.note_moved();
+    }
+
     let reason = match &cause {
         StopCause::Told(_) => ExitReason::Shutdown,
         StopCause::Done => ExitReason::Normal,
@@ -548,7 +561,10 @@ fn outcome<C: Child>(ctx: &Context<C>, interruption: Option<Interruption>) -> Ou
 enum Todo<C: Child> {
     Inbox(NextAction),
     Background(Event<C>),
+    /// The grace before this snapshot is over.
     Prepare(Freeze),
+    /// The grace before this stop is over.
+    Stop(StopReason),
 }
 
 /// Extracts the message and its caller, if any, from a mailbox entry. Returns `None` if there is nothing to handle.

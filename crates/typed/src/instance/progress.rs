@@ -114,7 +114,7 @@ impl SnapshotProgress {
         self.0.compare_exchange(Self::ASKED, Self::BUSY, Relaxed, Relaxed).is_ok()
     }
 
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.0.load(Relaxed) == Self::BUSY
     }
 

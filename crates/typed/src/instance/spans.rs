@@ -59,9 +59,10 @@ impl<C: Child> LiveInstance<C> {
             Todo::Background(Event::Run(_) | Event::WatchEnded(_)) => Callback::Run,
             Todo::Inbox(NextAction::Begin(_)) if has_begin_serving::<C>() => Callback::Run,
             Todo::Inbox(NextAction::Role(..)) => Callback::RoleChanged,
-            // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first
-            // waits for them, and the callback runs later, as `Todo::Prepare`.
-            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred_replies().is_none() => Callback::PrepareHandover,
+            // After a grace, `prepare_handover` runs as `Todo::Prepare`.
+            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred_replies().is_none() && !self.ctx.has_work() => {
+                Callback::PrepareHandover
+            }
             Todo::Prepare(_) => Callback::PrepareHandover,
             Todo::Inbox(NextAction::AcceptState(AcceptState { state, why, .. })) if !state.is_empty() => {
                 if *why == StateUse::Handover {
@@ -70,7 +71,7 @@ impl<C: Child> LiveInstance<C> {
                     Callback::Merge
                 }
             }
-            Todo::Inbox(NextAction::Stop(_)) => Callback::Stop,
+            Todo::Inbox(NextAction::Stop(_)) | Todo::Stop(_) => Callback::Stop,
             _ => return None,
         })
     }

@@ -1,11 +1,12 @@
 //! The state of a node that handles, hubs, links and the driver share.
 
 use std::fmt;
+use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
-use process_hub_core::id::{Addr, Boot, Member};
-use process_hub_core::status::MemberInfo;
+use process_hub_core::id::{Addr, Boot, Member, NodeId};
+use process_hub_core::status::{MemberInfo, MemberState};
 use process_hub_core::{Time, links};
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
@@ -79,6 +80,24 @@ impl NodeShared {
     pub(crate) fn is_name_taken(&self, member: &Member, addr: &Addr) -> bool {
         links::holder(&self.members.borrow(), member, addr).is_some()
     }
+
+    /// Completes when the present incarnation of another node is down, has left or was replaced.
+    pub(crate) fn loss_of(&self, node: &NodeId) -> impl Future<Output = ()> + Send + use<> {
+        let mut members = self.members.subscribe();
+        let known = members.latest().iter().find(|info| info.member.node == *node).cloned();
+        let peer = known.map(|info| info.member).filter(|peer| peer.node != self.member.node);
+        async move {
+            let Some(peer) = peer else { return pending().await };
+            let _ = members.wait_for(|members| is_lost(members, &peer)).await;
+        }
+    }
+}
+
+fn is_lost(members: &[MemberInfo], peer: &Member) -> bool {
+    members.iter().any(|MemberInfo { member, state, .. }| {
+        let has_ended = member.boot == peer.boot && matches!(state, MemberState::Down | MemberState::Left);
+        member.node == peer.node && (has_ended || member.boot > peer.boot)
+    })
 }
 
 impl fmt::Debug for NodeShared {

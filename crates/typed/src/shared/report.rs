@@ -44,6 +44,6 @@ impl From<ChildEvent> for Report {
 }
 
 /// The channel from children to the driver. It needs no bound: an instance reports only its start, that it is ending,
-/// its end, one deferral at a time, and two reports per delivered message. One `ShortcutUsed` is under way at a time.
+/// its end, one deferral at a time, two reports per delivered message, and two per task. One `ShortcutUsed` is under way at a time.
 /// Each monitor reports once at most, and an idle instance once for each period of its timer.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;

@@ -82,6 +82,8 @@ pub(super) enum Body {
     Cancel,
     /// The sender of a reply has ended.
     Gone,
+    /// A move has cut the reply off. A node of protocol 9 cannot read this, and gets `Gone` for its next pull.
+    Moved,
     /// The instance `by` has inherited the events of the instance with this epoch.
     Continued {
         epoch: u64,

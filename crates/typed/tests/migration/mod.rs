@@ -8,5 +8,6 @@ mod handover;
 mod moments;
 mod moving_mailboxes;
 mod outages;
+mod running_work;
 mod survival;
 mod timers_left_behind;

@@ -123,7 +123,9 @@ async fn the_work_ends_when_its_caller_is_lost_or_never_comes() {
     nodes[1].0.shutdown().await;
     assert!(matches!(read(rows).await, (_, Some(StreamError::Closed(_)))));
 
-    sleep(Duration::from_secs(16)).await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(tables[0].ask(Work).await.unwrap().1, 1);
+    sleep(Duration::from_secs(14)).await;
     assert_eq!(tables[0].ask(Work).await.unwrap().1, 0);
     assert_eq!(read(unopened.open(&nodes[0].1)).await, (0, Some(StreamError::Gone)));
 }
@@ -144,5 +146,7 @@ async fn an_incomplete_stream_ends_with_an_error() {
         .await
         .unwrap();
     nodes[0].0.shutdown().await;
-    assert_eq!(read(rows).await.1, Some(StreamError::Timeout));
+    let lost_at = tokio::time::Instant::now();
+    assert_eq!(read(rows).await.1, Some(StreamError::Gone));
+    assert!(lost_at.elapsed() < Duration::from_secs(2), "{:?}", lost_at.elapsed());
 }

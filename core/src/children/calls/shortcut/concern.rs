@@ -107,7 +107,10 @@ impl<'a> Concern<'a> {
                 (Some((hub, &peer.node)), needs)
             }
             Input::Child { hub, sequence, event } => match event {
-                ChildEvent::Started | ChildEvent::Refused { .. } | ChildEvent::Room { .. } => return None,
+                ChildEvent::Started
+                | ChildEvent::Refused { .. }
+                | ChildEvent::Room { .. }
+                | ChildEvent::Working { .. } => return None,
                 ChildEvent::Replied { call, .. } => {
                     (Some((hub, &call.caller.node)), NeededCalls::Delivered(*sequence, call.number))
                 }

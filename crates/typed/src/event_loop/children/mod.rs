@@ -131,6 +131,16 @@ pub(crate) struct NewInstance<'a> {
     pub(crate) awaits: Option<(NodeId, Duration)>,
 }
 
+/// The arguments of [`Children::stop`].
+#[derive(Clone, Copy)]
+pub(crate) struct StopOrder {
+    pub(crate) why: StopReason,
+    /// The time that the instance has for its end.
+    pub(crate) within: Duration,
+    /// The latest time until which a moving instance may wait for its running work.
+    pub(crate) work_by: Time,
+}
+
 /// An instance that has survived its kill, and counts as ended although its task still runs.
 pub(crate) struct Abandoned {
     pub(crate) hub: HubId,
@@ -342,16 +352,10 @@ impl Children {
         Ok(())
     }
 
-    /// Asks an instance to stop, and sets its deadline to `within` from now.
-    pub(crate) fn stop(
-        &mut self,
-        hub: &HubId,
-        id: ChildId,
-        sequence: u64,
-        why: StopReason,
-        now: Time,
-        within: Duration,
-    ) {
+    /// Asks an instance to stop, and sets its deadline.
+    pub(crate) fn stop(&mut self, hub: &HubId, id: ChildId, sequence: u64, order: StopOrder, now: Time) {
+        let StopOrder { why, within, work_by } = order;
+
         // A delayed takeover has no task yet that could report its end.
         let delayed = self.hubs.get_mut(hub).and_then(|local| local.takeovers.remove(sequence));
         if let Some(job) = delayed {
@@ -370,7 +374,11 @@ impl Children {
             instance.stop_deadlines = Some(StopDeadlines { next_at: kill_at, abandon_at: now + within });
             instance.is_moving = matches!(why, StopReason::Moved | StopReason::Leaving);
 
-            let waker = instance.mailbox.stop(why);
+            let waker = if instance.is_moving {
+                instance.mailbox.stop_after_work(why, work_by)
+            } else {
+                instance.mailbox.stop(why)
+            };
             self.wakeups.wake(waker);
             self.deadlines.insert((kill_at, hub.clone(), sequence), id);
         }

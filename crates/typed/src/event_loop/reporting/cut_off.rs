@@ -13,9 +13,9 @@ use crate::layer::Symptom;
 
 const FINDING_TTL: Duration = Duration::from_secs(3_600);
 
-const CALLBACK_REMEDY: &str = "raise `stop_timeout`, and for a leave its own timeout; or run long work in `ctx.spawn` and return a limit from `defer_move`";
-const TASK_REMEDY: &str = "with handover, raise the kind's `REPLY_GRACE`, and `state_query_timeout` to twice that; \
-                           otherwise return a limit from `defer_move`; run an endless task with `attach_task`";
+const CALLBACK_REMEDY: &str = "raise `stop_timeout`, and for a leave its own timeout; or run long work in `ctx.spawn`";
+const TASK_REMEDY: &str = "give a leave twice the time of the longest task; for a task of more than 25 s, return a \
+                           limit from `defer_move`; run an endless task with `attach_task`";
 
 /// Work of one instance that will never finish.
 #[derive(Debug)]

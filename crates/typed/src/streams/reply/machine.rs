@@ -104,6 +104,7 @@ impl Receiver {
                 return Some(items);
             }
             Body::Gone => self.end = Some(Err(StreamError::Gone)),
+            Body::Moved => self.end = Some(Err(StreamError::Moved)),
             _ => {}
         }
 

@@ -1,6 +1,6 @@
 //! Streamed replies. The reply to a call holds the address of a task on the child's node. The caller pulls the items
-//! from that task in numbered parts (batches of items), one part at a time. Each end gives up if the other end is
-//! silent for [`PEER_SILENCE_TIMEOUT`].
+//! from that task in numbered parts (batches of items), one part at a time. Each end gives up if the other end's node
+//! is lost, or is silent for [`PEER_SILENCE_TIMEOUT`].
 
 pub(super) mod machine;
 mod receive;
@@ -42,9 +42,12 @@ impl<T> fmt::Debug for Streamed<T> {
 #[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
-    /// The child's instance has ended or moved, or the stream was opened too late or a second time.
+    /// The child's instance has ended, its node was lost, or the stream was opened too late or a second time.
     #[error("the child no longer sends this stream: call it again")]
     Gone,
+    /// The child had to move or its node had to leave, and the stream outlasted the wait for it.
+    #[error("a move of the child has cut this stream off: call the child again")]
+    Moved,
     /// The child's node has not answered for 15 s.
     #[error("the child's node has stopped answering: call the child again")]
     Timeout,

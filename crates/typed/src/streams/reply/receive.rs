@@ -61,6 +61,7 @@ async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<R
     let now = || hub.runtime().now();
     let mut machine = Receiver::new(now());
     let mut room = None;
+    let mut sender_lost = pin!(hub.shared().node.loss_of(&from.node));
     loop {
         if let Some(pull) = machine.tick(now()) {
             port.send(from, pull);
@@ -81,7 +82,8 @@ async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<R
             }
 
             match port.poll(cx) {
-                Poll::Ready(mail) => Poll::Ready(mail.map(Some).ok_or(Closed)),
+                Poll::Ready(mail) => Poll::Ready(mail.map(Some).ok_or(Closed.into())),
+                Poll::Pending if sender_lost.as_mut().poll(cx).is_ready() => Poll::Ready(Err(StreamError::Gone)),
                 Poll::Pending => timer.as_mut().poll(cx).map(|()| Ok(None)),
             }
         });

@@ -3,6 +3,7 @@
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{self, Poll};
 
 use bytes::Bytes;
@@ -14,6 +15,8 @@ use super::machine::Sender;
 use crate::child::Child;
 use crate::child::codec;
 use crate::child::context::Context;
+use crate::instance::mailbox::Mailbox;
+use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 use crate::streams::port::{Mail, Port};
 use crate::streams::wire::{Address, Body, MAX_EVENT};
@@ -32,13 +35,17 @@ impl<C: Child> Context<C> {
     /// `items` is polled only when the caller has room for more, and runs at most 512 items ahead of the caller.
     /// `items` is dropped when the caller drops its stream or becomes unreachable, and when this instance ends. A panic
     /// in `items` fails the instance.
+    ///
+    /// The stream keeps the child from being idle, and a move waits for it as for a [task](Context::spawn). If the
+    /// move then cuts it, the caller gets [`StreamError::Moved`](crate::StreamError::Moved).
     pub fn stream<T: Serialize + 'static>(&mut self, items: impl Stream<Item = T> + Send + 'static) -> Streamed<T> {
         let hub = self.hub().clone();
         let port = Port::open(self.hub());
         let sender = Address { node: hub.member().node.clone(), port: port.number() };
 
         self.background.get_or_insert_default().streamed_replies += 1;
-        self.spawn_helper(SendTask { port, machine: Sender::new(self.node_time()) }.run(hub, items), |_, (), ctx| {
+        let task = SendTask { port, machine: Sender::new(self.node_time()), mailbox: self.mailbox.clone() };
+        self.spawn_helper(task.run(hub, items), |_, (), ctx| {
             ctx.background.get_or_insert_default().streamed_replies -= 1;
         });
         Streamed { sender, item: PhantomData }
@@ -48,6 +55,7 @@ impl<C: Child> Context<C> {
 struct SendTask {
     port: Port,
     machine: Sender,
+    mailbox: Arc<Mailbox>,
 }
 
 enum WakeReason {
@@ -58,11 +66,19 @@ enum WakeReason {
 impl SendTask {
     async fn run<T: Serialize>(mut self, hub: Hub, items: impl Stream<Item = T>) {
         let mut items = pin!(Some(items));
+        let mut receiver_lost: Option<BoxFuture<()>> = None;
         while let Some(deadline) = self.machine.deadline {
+            if let Some(receiver) = &self.machine.receiver {
+                receiver_lost.get_or_insert_with(|| Box::pin(hub.shared().node.loss_of(&receiver.node)));
+            }
+
             let mut timer = hub.runtime().sleep_until(deadline);
             let woken = poll_fn(|cx| match self.port.poll(cx) {
                 Poll::Ready(mail) => Poll::Ready(mail.map(WakeReason::Mail)),
                 Poll::Pending if timer.as_mut().poll(cx).is_ready() => Poll::Ready(None),
+                Poll::Pending if receiver_lost.as_mut().is_some_and(|lost| lost.as_mut().poll(cx).is_ready()) => {
+                    Poll::Ready(None)
+                }
                 Poll::Pending if self.machine.is_requested => poll_items(items.as_mut(), cx).map(Some),
                 Poll::Pending => Poll::Pending,
             });
@@ -92,11 +108,11 @@ impl SendTask {
 }
 
 impl Drop for SendTask {
-    /// Sends `Gone` now, so that the caller need not wait for its next pull to learn of the end. A caller that already
-    /// has the last part ignores it.
+    /// Tells the caller now, so that it need not wait for its next pull to learn of the end. A caller that already has
+    /// the last part ignores this.
     fn drop(&mut self) {
         if self.machine.deadline.is_some() {
-            self.send(Body::Gone);
+            self.send(if self.mailbox.has_moved() { Body::Moved } else { Body::Gone });
         }
     }
 }

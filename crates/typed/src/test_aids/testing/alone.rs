@@ -123,7 +123,7 @@ impl DriverlessHub {
     pub(crate) async fn event(&mut self) -> ChildEvent {
         loop {
             match self.reports.recv().await.unwrap().report {
-                Report::Event(ChildEvent::ServingBegun { result: Ok(()) }) => {}
+                Report::Event(ChildEvent::ServingBegun { result: Ok(()) } | ChildEvent::Working { .. }) => {}
                 Report::Event(event) => return event,
                 other => panic!("{other:?}"),
             }

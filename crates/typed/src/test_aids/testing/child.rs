@@ -1,11 +1,12 @@
 //! Takes the driver's place for the instances of one child.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+use process_hub_core::__private::host::work;
 use process_hub_core::Time;
 use process_hub_core::driver::{Belongings, CallKey, ChildEvent, ExitReason, StateUse, StopReason};
 use tokio::sync::{mpsc, oneshot};
@@ -56,6 +57,8 @@ struct Host {
     /// The belongings of the last snapshot.
     belongings: Option<Box<Belongings>>,
     exits: BTreeMap<u64, ExitReason>,
+    /// The instances with running work.
+    working: BTreeSet<u64>,
     /// Numbers the instances and their tokens.
     count: u64,
 }
@@ -108,6 +111,7 @@ impl<C: Child> TestChild<C> {
             answer: None,
             belongings: None,
             exits: BTreeMap::new(),
+            working: BTreeSet::new(),
             count: 0,
         };
 
@@ -162,7 +166,8 @@ impl<C: Child> TestChild<C> {
         }
     }
 
-    /// Moves the child to a new instance, as a hot swap with handover does.
+    /// Moves the child to a new instance, as a hot swap with handover does. The move waits for the child's tasks as
+    /// it does on a node.
     ///
     /// # Errors
     /// When the successor's start or a callback of the handover fails. The old instance then goes on.
@@ -266,10 +271,16 @@ impl<C: Child> TestChild<C> {
     #[track_caller]
     fn snapshot(&mut self) -> Result<State, ChildError> {
         self.host.settle();
+        let serves_until = work::last_seconds_before(self.host.executor.now() + work::LONGEST_WAIT);
+        while self.host.working.contains(&self.instance.sequence) && self.host.executor.wake_next(serves_until) {
+            self.host.settle();
+        }
+
         self.host.belongings = None;
+        let until = self.host.deadline();
         self.instance
             .mailbox
-            .freeze(Freeze { attempt: 0, until: self.host.deadline(), ..Freeze::default() });
+            .freeze(Freeze { until, work_by: until, ..Freeze::default() });
         self.host.wait(self.instance.sequence, |answer| match answer? {
             ChildEvent::State { state, .. } => Some(state.map(State::received).map_err(ChildError::new)),
             _ => None,
@@ -332,6 +343,8 @@ impl Host {
             match report {
                 Report::Event(ChildEvent::Exited { reason }) => drop(self.exits.insert(sequence, reason)),
                 Report::Event(ChildEvent::Belongings { belongings, .. }) => self.belongings = Some(belongings),
+                Report::Event(ChildEvent::Working { has_work: true }) => _ = self.working.insert(sequence),
+                Report::Event(ChildEvent::Working { has_work: false }) => _ = self.working.remove(&sequence),
                 Report::Event(ChildEvent::Idle) => {}
                 Report::Event(event) => self.answer = Some(event),
                 _ => {}

@@ -1,0 +1,104 @@
+//! The last wait of an instance that must move. It takes no new message, so that its work and its replies can end.
+
+use std::task::{self, Poll};
+
+use process_hub_core::__private::host::work::LAST_SECONDS;
+use process_hub_core::Time;
+use process_hub_core::driver::StopReason;
+
+use crate::instance::background::Event;
+use crate::instance::beginning::Duty;
+use crate::instance::handover::renew_if_busy;
+use crate::instance::mailbox::Freeze;
+use crate::runtime::BoxFuture;
+use crate::{Child, Context};
+
+pub(crate) struct Grace {
+    then: AfterGrace,
+    /// Limits the wait for deferred replies. Running work gets this time too. `None` once it has passed.
+    replies: Option<BoxFuture<()>>,
+    /// Limits the further wait for running work.
+    work: Option<BoxFuture<()>>,
+}
+
+pub(super) enum AfterGrace {
+    Snapshot(Freeze),
+    Stop(StopReason),
+}
+
+/// Whether a timer has yet to fire.
+fn is_pending(timer: &mut Option<BoxFuture<()>>, cx: &mut task::Context<'_>) -> bool {
+    timer.take_if(|timer| timer.as_mut().poll(cx).is_ready());
+    timer.is_some()
+}
+
+impl<C: Child> Context<C> {
+    /// Whether a task or a streamed reply is under way.
+    pub(crate) fn has_work(&self) -> bool {
+        let Some(background) = &self.background else { return false };
+        background.streamed_replies > 0 || self.mailbox.open_tasks.count() > 0
+    }
+
+    /// Delays a snapshot. Returns `freeze` if there is no need to wait.
+    pub(super) fn begin_grace_of_snapshot(&mut self, mut freeze: Freeze) -> Option<Freeze> {
+        if self.deferred_replies().is_none() && !self.has_work() {
+            return Some(freeze);
+        }
+
+        renew_if_busy(self, &mut freeze);
+        let replies = self.sleep(C::REPLY_GRACE.min(freeze.spare_time(self.node_time())));
+        let work_by = freeze.work_by;
+        self.begin_grace(AfterGrace::Snapshot(freeze), Some(Box::pin(replies)), work_by);
+        None
+    }
+
+    /// Delays the stop of a move without handover. Returns false if there is no need to wait.
+    pub(super) fn begin_grace_of_stop(&mut self, why: StopReason) -> bool {
+        let waits = self.duty == Duty::Serving && self.has_work();
+        let Some(work_by) = self.mailbox.work_deadline_of_stop().filter(|_| waits) else { return false };
+
+        self.duty = Duty::Frozen;
+        self.begin_grace(AfterGrace::Stop(why), None, work_by);
+        true
+    }
+
+    fn begin_grace(&mut self, then: AfterGrace, replies: Option<BoxFuture<()>>, work_by: Time) {
+        let work = self.hub().runtime().sleep_until(work_by.min(self.node_time() + LAST_SECONDS));
+        self.background.get_or_insert_default().grace = Some(Box::new(Grace { then, replies, work: Some(work) }));
+    }
+
+    pub(super) fn cut_wait_for_work(&mut self) {
+        if let Some(grace) = self.background.as_mut().and_then(|background| background.grace.as_mut()) {
+            grace.work = None;
+        }
+    }
+
+    pub(super) fn grace(&self) -> Option<&AfterGrace> {
+        Some(&self.background.as_ref()?.grace.as_ref()?.then)
+    }
+
+    /// Ends the grace if nothing is left to wait for, or its time is over. Only the instance's own actions end its work,
+    /// so the work needs no waker.
+    pub(super) fn take_ended_grace(&mut self, cx: &mut task::Context<'_>) -> Option<AfterGrace> {
+        let has_work = self.has_work();
+        let owes_replies = self
+            .deferred_replies()
+            .is_some_and(|deferred| deferred.poll_answered(cx).is_pending());
+
+        let ended = self.background.as_mut()?.grace.take_if(|grace| {
+            let awaits_replies = (owes_replies || has_work) && is_pending(&mut grace.replies, cx);
+            let awaits_work = has_work && is_pending(&mut grace.work, cx);
+            !awaits_replies && !awaits_work
+        });
+        Some(ended?.then)
+    }
+
+    /// A deferred or streamed reply may depend on any event. Without one, the grace begins no new work.
+    pub(super) fn poll_event_in_grace(&mut self, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+        let owes_replies = self.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
+        match &mut self.background {
+            Some(background) if !owes_replies && background.streamed_replies == 0 => background.poll_task_result(cx),
+            _ => self.poll_event(cx),
+        }
+    }
+}
