@@ -95,6 +95,25 @@ pub trait NotDebug: Sized {
 
 impl<T> NotDebug for MaybeDebug<'_, T> {}
 
+/// `MaybeResult(value).is_error()` is the inherent method if the value is a `Result`, and else that of [`NotResult`].
+#[derive(Debug)]
+pub struct MaybeResult<'a, T>(pub &'a T);
+
+impl<T, E> MaybeResult<'_, Result<T, E>> {
+    #[must_use]
+    pub fn is_error(&self) -> bool {
+        self.0.is_err()
+    }
+}
+
+pub trait NotResult {
+    fn is_error(&self) -> bool {
+        false
+    }
+}
+
+impl<T> NotResult for MaybeResult<'_, T> {}
+
 pub trait Same<T> {
     type Type;
 }

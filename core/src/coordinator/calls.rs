@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::children::calls::shortcut::Shortcut;
 use crate::children::calls::{Calls, Routes};
 use crate::coordinator::Hub;
-use crate::driver::{DropCause, Queued};
+use crate::driver::{CallKey, DropCause, Queued};
 use crate::id::{ChildId, RequestId};
 use crate::registry::Key;
 use crate::step::Step;
@@ -82,6 +82,12 @@ impl Hub {
             return Time::ZERO;
         }
         self.migrations.end_of_work()
+    }
+
+    /// When the caller gives up on a call that was delivered to this instance.
+    #[must_use]
+    pub(crate) fn call_deadline(&self, sequence: u64, call: &CallKey) -> Option<Time> {
+        self.calls.deadline_of(sequence, call)
     }
 
     pub(crate) fn lend_shortcut<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {

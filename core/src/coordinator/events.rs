@@ -10,6 +10,7 @@ use crate::driver::{ChildEvent, ExitReason, StopReason};
 use crate::hook::HookEvent;
 use crate::migration::trials::FailedIn;
 use crate::registry::{Dot, Row};
+use crate::request::CallError;
 use crate::site::supervision::{announce_started, describe_exit, emit_role, ends_child};
 use crate::spec::{ChildSpec, Role};
 use crate::step::{Step, truncate_error};
@@ -39,9 +40,17 @@ impl Hub {
                 self.calls
                     .child_replied(step, &self.site, &self.site.supervisor, sequence, &call, reply)
             }
-            ChildEvent::Refused { call } => {
+            ChildEvent::Refused { call } => self.calls.child_refused(
+                step,
+                &self.site,
+                &self.site.supervisor,
+                sequence,
+                &call,
+                CallError::Overloaded,
+            ),
+            ChildEvent::Expired { call } => {
                 self.calls
-                    .child_refused(step, &self.site, &self.site.supervisor, sequence, &call)
+                    .child_refused(step, &self.site, &self.site.supervisor, sequence, &call, CallError::Timeout)
             }
             ChildEvent::Unhandled { queued } => self.take_mailbox_back(step, sequence, queued, true),
             ChildEvent::Room { free } => {

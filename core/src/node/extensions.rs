@@ -8,6 +8,7 @@ use super::leave::Situation;
 use crate::children::calls::shortcut::{RemoteCopy, Shortcut};
 use crate::config::HubOptions;
 use crate::coordinator::Hub;
+use crate::driver::CallKey;
 use crate::driver::Reply;
 use crate::id::{ChildId, HubId, Member, RequestId};
 use crate::migration::WaitingState;
@@ -81,6 +82,8 @@ pub trait HubExt {
     #[must_use]
     fn work_deadline(&self, sequence: u64) -> Time;
     #[must_use]
+    fn call_deadline(&self, sequence: u64, call: &CallKey) -> Option<Time>;
+    #[must_use]
     fn local_child(&self, sequence: u64) -> Option<&ChildId>;
     #[must_use]
     fn lookup_running(&self, id: &ChildId) -> Option<(Lookup, bool)>;
@@ -119,6 +122,11 @@ impl HubExt for Hub {
     #[inline]
     fn work_deadline(&self, sequence: u64) -> Time {
         Hub::work_deadline(self, sequence)
+    }
+
+    #[inline]
+    fn call_deadline(&self, sequence: u64, call: &CallKey) -> Option<Time> {
+        Hub::call_deadline(self, sequence, call)
     }
 
     #[inline]

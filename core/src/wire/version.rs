@@ -14,7 +14,7 @@ use core::ops::RangeInclusive;
 use smol_str::format_smolstr;
 
 use crate::config::ConfigError;
-use crate::wire::protocol::{Act, Batch, HandoverStep, HubMessage, Message, Recovery, WireFailure};
+use crate::wire::protocol::{Act, Batch, CallRef, HandoverStep, HubMessage, Message, Recovery, WireFailure};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 10;
@@ -25,6 +25,9 @@ pub(crate) const OLDEST: u16 = 9;
 /// The first version in which a leaving node can deposit its states, and in which a batch has a list of waiting states
 /// and its sender's recovery.
 pub(crate) const DEPOSITS_SINCE: u16 = 10;
+
+/// The first version in which a call says how long its caller waits.
+const DEADLINES_SINCE: u16 = 10;
 
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
 const STATE_WAITS: &str = "its state waits: ";
@@ -120,6 +123,12 @@ impl HubMessage {
 
     /// The form of this message in `version`, if that form differs.
     fn form_in(&self, version: u16) -> Option<Self> {
+        if version < DEADLINES_SINCE
+            && let Some(call) = self.as_call().filter(|call| call.timeout.is_some())
+        {
+            return Some(CallRef { timeout: None, ..call }.into_message());
+        }
+
         let (Self::Batch { batch, .. } | Self::Rumor { batch, .. }) = self else { return self.start_as_call() };
         let older = batch.form_in(version)?;
 

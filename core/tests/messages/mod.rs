@@ -352,6 +352,15 @@ fn bodies() -> Vec<HubMessage> {
             trace: Some(trace()),
             payload: Bytes::from_static(b"add 3"),
         },
+        HubMessage::CallWithTerms {
+            number: 11,
+            id: child("c1"),
+            sequence: 5,
+            terms: CallTerms { form: Form::CallWithin(5_000), wait: Wait::Never },
+            kind: None,
+            trace: None,
+            payload: Bytes::from_static(b"add 3"),
+        },
         HubMessage::MailKept { id: child("c1") },
         mail(MailRequest::Parcel {
             kind: Kind::new("counter").unwrap(),
@@ -455,6 +464,7 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Listing { .. } => "listing".into(),
         HubMessage::Call { .. } => "call".into(),
         HubMessage::TracedCall { .. } => "traced_call".into(),
+        HubMessage::CallWithTerms { terms: CallTerms { form: Form::CallWithin(_), .. }, .. } => "call_within".into(),
         HubMessage::CallWithTerms { .. } => "call_with_terms".into(),
         HubMessage::MailKept { .. } => "mail_kept".into(),
         HubMessage::Mail { request: MailRequest::Parcel { .. }, .. } => "mail.parcel".into(),

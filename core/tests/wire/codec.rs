@@ -6,8 +6,8 @@ use fuzz_bodies::frame_codec;
 use fuzz_bodies::wire_decode;
 use process_hub_core::config::limits;
 use process_hub_core::internals::{
-    Batch, HubMessage, Message, Recovery, Refusals, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode,
-    encode, encode_in,
+    Batch, CallTerms, Form, HubMessage, Message, Recovery, Refusals, Wait, WireContext, WireDot, WireEntry, WireSeen,
+    WireStop, decode, encode, encode_in,
 };
 use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, VERSIONS, write_frame};
 use proptest::prelude::*;
@@ -70,6 +70,19 @@ fn previous_version_gets_waiting_states_but_no_deposits() {
     expected.deposits.clear();
     expected.grants.truncate(1);
     assert_eq!(decode(&bytes), Ok(message(expected)));
+}
+
+#[test]
+fn previous_version_gets_calls_without_their_deadlines() {
+    let (number, id, sequence) = (1, child("c"), 2);
+    let payload = bytes::Bytes::from_static(b"add 3");
+    let plain = HubMessage::Call { number, id: id.clone(), sequence, reply: true, payload: payload.clone() };
+    let terms = CallTerms { form: Form::CallWithin(5_000), wait: Wait::Never };
+    let body = HubMessage::CallWithTerms { number, id, sequence, terms, kind: None, trace: None, payload };
+
+    let mut bytes = Vec::new();
+    encode_in(*VERSIONS.start(), &Message::Hub { hub: hub(), body }, &mut bytes).unwrap();
+    assert_eq!(decode(&bytes), Ok(Message::Hub { hub: hub(), body: plain }));
 }
 
 #[test]

@@ -49,7 +49,7 @@ impl Session {
         let number = self.status.last;
         let insert = async move { store.insert(id, number, text).await };
         ctx.spawn(insert, move |_, stored, _| match stored {
-            Ok(_) => reply.send(number),
+            Ok(_) => _ = reply.send(number),
             Err(error) => reply.fail(error),
         });
     }
@@ -64,7 +64,7 @@ impl Session {
         };
 
         ctx.spawn(post, |_, posted: Result<u32, ChildError>, _| match posted {
-            Ok(number) => reply.send(number),
+            Ok(number) => _ = reply.send(number),
             Err(error) => reply.fail(error),
         });
     }

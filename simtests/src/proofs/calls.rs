@@ -158,9 +158,9 @@ impl Host {
                         .map(|(call, _)| call.clone()),
                 );
             }
-            Event::Input(Input::Child { event: ChildEvent::Refused { call }, .. }) => {
-                self.calls_to_answer.push(call.clone())
-            }
+            Event::Input(Input::Child {
+                event: ChildEvent::Refused { call } | ChildEvent::Expired { call }, ..
+            }) => self.calls_to_answer.push(call.clone()),
             Event::Input(Input::Child { event: ChildEvent::Unhandled { queued }, .. }) => {
                 self.calls_to_answer
                     .extend(queued.iter().filter_map(|message| message.call.clone()));

@@ -27,7 +27,7 @@ variants! {
     request_name(Request): OpenHub Start Stop Call Cast ResetClusterSize Restore Steer Explain Plan LeaveHub Leave
         GetOrStart TryLeave ChangeMetadata Monitor Send Watch;
     event_name(ChildEvent): Started StartFailed Exited Replied Altered State StateTaken Refused Unhandled Ending
-        MayMove Idle Room Belongings SnapshotPending ServingBegun Working;
+        MayMove Idle Room Belongings SnapshotPending ServingBegun Working Expired;
 }
 
 /// The size of the parts of a message, in bytes. Real parts are larger, but so are real messages.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use process_hub_core::__private::HubExt;
 use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::ChildId;
 
@@ -105,6 +106,7 @@ impl World {
                 self.notify_oracles(&Seen::Applied { host, sequence, operation });
                 self.check_room(host, sequence);
                 if let Some(event) = reply {
+                    let event = self.unless_expired(host, sequence, event);
                     self.send_child_event(host, sequence, event);
                 }
                 self.begin_next_message(host, sequence);
@@ -129,6 +131,18 @@ impl World {
     }
 
     /// Delivers a child event to its node, sometimes only after the node has made other decisions.
+    /// Holds a reply back if its caller has given up, as a closed responder does.
+    fn unless_expired(&self, host: HostId, sequence: u64, event: ChildEvent) -> ChildEvent {
+        let ChildEvent::Replied { call, .. } = &event else { return event };
+        let hub = self.hosts[host].node.hub(self.hub_id());
+        match hub.and_then(|hub| hub.call_deadline(sequence, call)) {
+            Some(deadline) if deadline < self.hosts[host].clock.at(self.now) => {
+                ChildEvent::Expired { call: call.clone() }
+            }
+            _ => event,
+        }
+    }
+
     pub(super) fn send_child_event(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let rate = if self.healed { 0 } else { self.child_faults.event_delayed };
         let fault = self.dice.roll_for(QuirkKind::ToldLate, rate, Occasion::ChildEvent, host, "");

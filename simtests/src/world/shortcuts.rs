@@ -147,7 +147,7 @@ impl World {
                     fits
                 };
 
-                if let Taken::Answered(id, reply) = open.get_mut(from)?.receive(message, deliver)? {
+                if let Taken::Answered(id, reply) = open.get_mut(from)?.receive(now, message, deliver)? {
                     effects.push(Effect::Reply { id, reply });
                     return Some("shortcut_answered");
                 }

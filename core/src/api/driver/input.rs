@@ -16,6 +16,7 @@ use crate::driver::{Belongings, DropCause, Request, Trace};
 use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
 use crate::saved::SavedState;
 use crate::spec::ChildSpec;
+use crate::time::Time;
 
 /// An event that the driver (the event loop that does the node's I/O) passes to the node.
 // Flight records (saved logs of inputs) hold these types, so new variants go at the end.
@@ -414,7 +415,7 @@ pub enum ChildEvent {
         /// Whether the instance accepted the state.
         result: Result<(), SmolStr>,
     },
-    /// The mailbox is full: the call of an [`crate::driver::Effect::Deliver`] was dropped unhandled.
+    /// The mailbox is full, or the child is overloaded: the call of an [`crate::driver::Effect::Deliver`] was dropped unhandled.
     Refused {
         /// The call's key, copied from the effect.
         call: CallKey,
@@ -468,6 +469,11 @@ pub enum ChildEvent {
         /// Whether any work is under way now.
         has_work: bool,
     },
+    /// The instance will not answer a call, because its caller has stopped waiting. It may have handled the call.
+    Expired {
+        /// The call's key, copied from the effect.
+        call: CallKey,
+    },
 }
 
 /// A message that an instance has not handled.
@@ -481,13 +487,17 @@ pub struct Queued {
     pub payload: Bytes,
     /// The trace of [`Effect::Trace`](super::Effect::Trace), if the message came with one.
     pub trace: Option<Trace>,
+    /// When the caller gives up. The node keeps this for the calls in mailboxes, so a driver need not return it.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub deadline: Option<Time>,
 }
 
 impl Queued {
     /// A message with these fields.
     #[must_use]
     pub fn new(call: Option<CallKey>, payload: Bytes, trace: Option<Trace>) -> Self {
-        Self { call, payload, trace }
+        Self { call, payload, trace, deadline: None }
     }
 }
 

@@ -154,6 +154,11 @@ impl Call {
         self.options.is_call || self.options.waits_for_room
     }
 
+    /// When the caller stops waiting for the child's reply. A cast has no such deadline.
+    pub(super) fn reply_deadline(&self) -> Option<Time> {
+        self.options.is_call.then_some(self.deadline)
+    }
+
     /// The driver's request, if its message may wait for room.
     pub(super) fn room_waiter(&self) -> Option<RequestId> {
         match self.caller {
@@ -248,6 +253,7 @@ impl Call {
             id: &self.key.id,
             sequence: *sequence,
             terms,
+            timeout: self.reply_deadline().map(|deadline| deadline.since(step.now)),
             kind,
             trace: trace.as_ref(),
             payload: &self.payload,
@@ -277,14 +283,15 @@ impl Call {
 }
 
 impl CallRef<'_> {
-    /// The message as a mailbox gets it.
-    pub(super) fn queued(&self, from: &Member) -> Queued {
+    /// The message as a mailbox gets it, if it has arrived at `now`.
+    pub(super) fn queued(&self, now: Time, from: &Member) -> Queued {
         let call = self
             .terms
             .is_answered()
             .then(|| CallKey { caller: from.clone(), number: self.number });
         let trace = self.trace.cloned().and_then(TraceContext::from_wire).map(Into::into);
-        Queued { call, payload: self.payload.clone(), trace }
+        let deadline = self.timeout.map(|timeout| now + timeout);
+        Queued { call, payload: self.payload.clone(), trace, deadline }
     }
 }
 

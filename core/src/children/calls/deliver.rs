@@ -42,7 +42,7 @@ impl Calls {
         call: &CallRef<'_>,
     ) -> Delivery {
         if call.sequence == NO_INSTANCE && call.terms.form == Form::Cast {
-            let cast = call.queued(from);
+            let cast = call.queued(step.now, from);
             let sender = cast.call.clone();
             let delivery = self.keep_offered(step, routes, key, call.kind, cast);
             if let Some(sender) = sender.filter(|_| delivery.admitted.is_ok()) {
@@ -61,7 +61,7 @@ impl Calls {
         if record.rows().len() > 1 {
             self.await_predecessor(step, routes, key);
         }
-        self.deliver(step, routes, key, call.sequence, call.queued(from), call.terms)
+        self.deliver(step, routes, key, call.sequence, call.queued(step.now, from), call.terms)
     }
 
     /// Delivers a message to the running instance `sequence`, or keeps the message until its turn comes.
@@ -163,7 +163,7 @@ impl Calls {
         call: &CallRef<'_>,
         error: CallError,
     ) -> Released {
-        let message = call.queued(from);
+        let message = call.queued(step.now, from);
         match (&message.call, error) {
             (None, CallError::NotFound(_)) => return self.keep_late_cast(step, routes, key, call.kind, message),
             (None, _) => self.count_dropped(step, &key.id, DropCause::MailboxFull, 1),

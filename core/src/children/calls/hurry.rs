@@ -50,6 +50,7 @@ impl Calls {
             id: &key.id,
             sequence: NO_INSTANCE,
             terms: NOTICE_TERMS,
+            timeout: None,
             kind: None,
             trace: None,
             payload: &Bytes::copy_from_slice(&hurried.to_le_bytes()),

@@ -77,7 +77,7 @@ impl Calls {
     /// Handles a member's call or cast that is no duplicate.
     fn call_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, call: &CallRef<'_>) {
         if call.sequence == Pid::SERVICES {
-            return self.deliver_to_service(step, routes.site, call.id.clone(), call.queued(from));
+            return self.deliver_to_service(step, routes.site, call.id.clone(), call.queued(step.now, from));
         }
 
         if !call.terms.is_answered() {

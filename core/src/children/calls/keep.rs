@@ -143,8 +143,9 @@ impl Calls {
 
             let mut returned = Queue::default();
             let mut dropped = 0;
-            for message in queued {
+            for mut message in queued {
                 if let Some(call) = &message.call {
+                    message.deadline = calls.deadline_of(sequence, call);
                     if calls.remove_delivered(sequence, call) {
                         returned.push(message);
                     }

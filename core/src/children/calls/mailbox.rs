@@ -14,13 +14,14 @@ use crate::registry::Key;
 use crate::request::CallError;
 use crate::site::supervision::Supervisor;
 use crate::step::{Step, truncate_error};
+use crate::time::Time;
 
 impl Calls {
     /// Puts a message into the mailbox of a local instance.
     pub(super) fn put_in_mailbox(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: Queued) {
-        let Queued { call, payload, trace } = message;
+        let Queued { call, payload, trace, deadline } = message;
         if let Some(call) = &call {
-            self.delivered.insert((sequence, call.clone()));
+            self.delivered.insert((sequence, call.clone()), deadline);
         }
 
         if sabotaged!(self.defect, DeliverTwice) {
@@ -46,7 +47,12 @@ impl Calls {
 
     /// Records that an instance has answered or returned a call. Returns false if the instance did not have the call.
     pub(super) fn remove_delivered(&mut self, sequence: u64, call: &CallKey) -> bool {
-        self.delivered.remove(&(sequence, call.clone()))
+        self.delivered.remove(&(sequence, call.clone())).is_some()
+    }
+
+    /// When the caller of a call that an instance has gives up.
+    pub(crate) fn deadline_of(&self, sequence: u64, call: &CallKey) -> Option<Time> {
+        *self.delivered.get(&(sequence, call.clone()))?
     }
 
     /// The calls that an instance has not answered.
@@ -54,18 +60,19 @@ impl Calls {
         let first = (sequence, lowest_call());
         self.delivered
             .range(first..)
-            .take_while(move |(of, _)| *of == sequence)
-            .map(|(_, call)| call)
+            .take_while(move |((of, _), _)| *of == sequence)
+            .map(|((_, call), _)| call)
     }
 
     pub(crate) fn is_delivered(&self, sequence: u64, call: &CallKey) -> bool {
-        self.delivered.contains(&(sequence, call.clone()))
+        self.delivered.contains_key(&(sequence, call.clone()))
     }
 
     /// One unanswered call of each instance that has any, with the instance's sequence number.
     pub(crate) fn one_call_per_instance(&self) -> impl Iterator<Item = &(u64, CallKey)> {
-        core::iter::successors(self.delivered.first(), |(sequence, _)| {
-            self.delivered.range((sequence.checked_add(1)?, lowest_call())..).next()
+        core::iter::successors(self.delivered.keys().next(), |(sequence, _)| {
+            let mut later = self.delivered.range((sequence.checked_add(1)?, lowest_call())..);
+            later.next().map(|(call, _)| call)
         })
     }
 
@@ -94,7 +101,7 @@ impl Calls {
         self.reply(step, topology, call, reply);
     }
 
-    /// Fails a call with `Overloaded`, because the instance has no room for it.
+    /// Fails a call that the instance will not answer.
     pub(crate) fn child_refused(
         &mut self,
         step: &mut Step<'_>,
@@ -102,9 +109,10 @@ impl Calls {
         supervisor: &Supervisor,
         sequence: u64,
         call: &CallKey,
+        error: fn(ChildId) -> CallError,
     ) {
         if let Some(id) = self.take_answered_call(supervisor, sequence, call) {
-            self.reply(step, topology, call, Err(CallError::Overloaded(id)));
+            self.reply(step, topology, call, Err(error(id)));
         }
     }
 

@@ -98,8 +98,8 @@ pub(crate) struct Calls {
     room_waiters: BTreeMap<RequestId, u64>,
     /// The open calls that wait for a copy of their child to come up, oldest first.
     waiting_for_copy: BTreeMap<Key, BTreeSet<u64>>,
-    /// The calls that local instances have yet to answer, by the instance's sequence number.
-    delivered: BTreeSet<(u64, CallKey)>,
+    /// The calls that local instances have yet to answer, by the instance's sequence number, with their deadlines.
+    delivered: BTreeMap<(u64, CallKey), Option<Time>>,
     /// The calls that this node's services have yet to answer, with the service's name.
     service_calls: BTreeMap<CallKey, ChildId>,
     next_inquiry: Option<PlannedInquiry>,

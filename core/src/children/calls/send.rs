@@ -163,7 +163,8 @@ impl Calls {
         let terms = call.terms(step.now);
         let stays_open = call.stays_open();
         let caller = terms.is_answered().then(|| CallKey { caller: me.clone(), number });
-        let message = Queued::new(caller, call.payload.clone(), call.options.trace.clone());
+        let mut message = Queued::new(caller, call.payload.clone(), call.options.trace.clone());
+        message.deadline = call.reply_deadline();
 
         let Delivery { admitted, released } = self.deliver(step, routes, &key, row.sequence, message, terms);
         Some(LocalSend { key, outcome: LocalOutcome { number, stays_open, admitted }, released })

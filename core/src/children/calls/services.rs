@@ -37,6 +37,7 @@ impl Calls {
             id: &call.key.id,
             sequence: Pid::SERVICES,
             terms: call.terms(step.now),
+            timeout: None,
             kind: None,
             trace: trace.as_ref(),
             payload: &call.payload,
@@ -53,7 +54,7 @@ impl Calls {
         id: ChildId,
         message: Queued,
     ) {
-        let Queued { call: Some(call), payload, trace } = message else { return };
+        let Queued { call: Some(call), payload, trace, .. } = message else { return };
         if self.service_calls.len() >= limits::OPEN_REQUESTS {
             return self.reply(step, topology, &call, Err(CallError::Overloaded(id)));
         }

@@ -229,10 +229,8 @@ impl Draw<'_> {
             }
             _ => {
                 let waits = [Wait::Never, Wait::InBacklog, Wait::ForRoom(self.span())];
-                let terms = CallTerms {
-                    form: self.one(&[Form::Call, Form::Cast, Form::PinnedCast]),
-                    wait: self.one(&waits),
-                };
+                let forms = [Form::Call, Form::Cast, Form::PinnedCast, Form::CallWithin(self.short())];
+                let terms = CallTerms { form: self.one(&forms), wait: self.one(&waits) };
                 let sequence = self.number();
                 let kind = self.coin().then_some(kind);
                 let payload = self.raw(4).into();

@@ -29,6 +29,9 @@ pub enum Form {
     Cast,
     /// A cast for one instance. The instance gets it as a call, so that it never follows the child.
     PinnedCast,
+    /// A call whose sender waits this many more milliseconds. It is only a form on the wire, which
+    /// `HubMessage::as_call` reads as a `Call` with a timeout.
+    CallWithin(u32),
 }
 
 /// A message's behaviour at a full mailbox.
@@ -85,6 +88,8 @@ pub(crate) struct CallRef<'a> {
     pub(crate) id: &'a ChildId,
     pub(crate) sequence: u64,
     pub(crate) terms: CallTerms,
+    /// How much longer the sender of a call waits, if that is known.
+    pub(crate) timeout: Option<Duration>,
     pub(crate) kind: Option<&'a Kind>,
     pub(crate) trace: Option<&'a Arc<WireTrace>>,
     pub(crate) payload: &'a Bytes,
@@ -93,11 +98,18 @@ pub(crate) struct CallRef<'a> {
 impl CallRef<'_> {
     /// The shortest form that says all about this message.
     pub(crate) fn into_message(self) -> HubMessage {
-        let Self { number, sequence, terms, .. } = self;
+        let Self { number, sequence, mut terms, .. } = self;
+        // Rounded up, so that the call never expires before its caller gives up. A wait of months counts as endless.
+        let millis = self.timeout.map(|timeout| u32::try_from(timeout.as_micros().div_ceil(1_000)));
+        if let (Form::Call, Some(Ok(millis))) = (terms.form, millis) {
+            terms.form = Form::CallWithin(millis);
+        }
+
         let id = self.id.clone();
         let payload = self.payload.clone();
         let reply = terms.is_answered();
-        let has_terms = terms.wait != Wait::Never || terms.form == Form::PinnedCast || self.kind.is_some();
+        let has_terms =
+            terms.wait != Wait::Never || !matches!(terms.form, Form::Call | Form::Cast) || self.kind.is_some();
         match self.trace.cloned() {
             trace if has_terms => {
                 HubMessage::CallWithTerms { number, id, sequence, terms, kind: self.kind.cloned(), trace, payload }
@@ -114,20 +126,42 @@ impl HubMessage {
     pub(crate) fn as_call(&self) -> Option<CallRef<'_>> {
         let plain = |reply| CallTerms { form: if reply { Form::Call } else { Form::Cast }, wait: Wait::Never };
         Some(match *self {
-            Self::Call { number, ref id, sequence, reply, ref payload } => {
-                CallRef { number, id, sequence, terms: plain(reply), kind: None, trace: None, payload }
-            }
+            Self::Call { number, ref id, sequence, reply, ref payload } => CallRef {
+                number,
+                id,
+                sequence,
+                terms: plain(reply),
+                timeout: None,
+                kind: None,
+                trace: None,
+                payload,
+            },
             Self::TracedCall { number, ref id, sequence, reply, ref payload, ref trace } => CallRef {
                 number,
                 id,
                 sequence,
                 terms: plain(reply),
+                timeout: None,
                 kind: None,
                 trace: Some(trace),
                 payload,
             },
-            Self::CallWithTerms { number, ref id, sequence, terms, ref kind, ref trace, ref payload } => {
-                CallRef { number, id, sequence, terms, kind: kind.as_ref(), trace: trace.as_ref(), payload }
+            Self::CallWithTerms { number, ref id, sequence, mut terms, ref kind, ref trace, ref payload } => {
+                let mut timeout = None;
+                if let Form::CallWithin(millis) = terms.form {
+                    terms.form = Form::Call;
+                    timeout = Some(Duration::from_millis(millis.into()));
+                }
+                CallRef {
+                    number,
+                    id,
+                    sequence,
+                    terms,
+                    timeout,
+                    kind: kind.as_ref(),
+                    trace: trace.as_ref(),
+                    payload,
+                }
             }
             _ => return None,
         })

@@ -39,7 +39,7 @@ pub fn answer_peers(node: &NodeHandle) {
                     .ok()
                     .and_then(|report| serde_json::to_vec(&report).ok())
                 {
-                    Some(json) => responder.send(json.into()),
+                    Some(json) => _ = responder.send(json.into()),
                     None => responder.fail(ChildError::new(STOPPING)),
                 }
             });

@@ -36,6 +36,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let start_signature = signatures::of_start(kind, start);
     let message_signatures = signatures::of_requests(kind, "__MESSAGES", &enums.messages);
     let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
+    let error_arms = enums.messages.methods.iter().map(|method| error_arm(enums, method));
     quote! {
         impl ::process_hub::Child for #ty {
             const KIND: &'static str = #name;
@@ -71,6 +72,14 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                 ::process_hub::__private::MaybeDebug(self).get()
             }
 
+            #allow
+            #[inline]
+            #[allow(unreachable_patterns, unused_imports)]
+            fn __is_error(__reply: &<Self as ::process_hub::Child>::Reply) -> bool {
+                use ::process_hub::__private::NotResult as _;
+                match __reply { #(#error_arms)* _ => false }
+            }
+
             #handover
             #event
             #(#overrides)*
@@ -94,4 +103,10 @@ fn arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
         enums.reply(method, &value)
     };
     quote!(#(#conditions)* #pattern => #reply,)
+}
+
+fn error_arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
+    let conditions = &method.cfg_attributes;
+    let pattern = enums.reply(method, &quote!(__value));
+    quote!(#(#conditions)* #pattern => ::process_hub::__private::MaybeResult(__value).is_error(),)
 }

@@ -20,6 +20,7 @@ use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::beginning::Duty;
 use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::Mailbox;
+use crate::instance::presence::NO_DEADLINE;
 use crate::instance::progress::OpenTask;
 use crate::instance::reply::{DeferredReplies, Responder};
 use crate::instance::timers::{MIN_PERIOD, TimerKey, Timers};
@@ -37,7 +38,7 @@ use crate::shared::{Hub, Report};
 /// | [repeat work](#named-timers) | [`set_interval`](Self::set_interval), which follows a move | [`run_every`](Self::run_every), if each instance has its own period |
 /// | [do slow work](#tasks) | [`spawn`](Self::spawn) | [`spawn_message`](Self::spawn_message) if handling the result must `await`, [`spawn_cancellable`](Self::spawn_cancellable) to cancel the task, and [`self_sender`](Self::self_sender) for many results |
 /// | [read a connection](#connections) | [`attach_stream`](Self::attach_stream) | [`attach_messages`](Self::attach_messages) if handling an item must `await`, and [`attach_task`](Self::attach_task) for a loop of your own |
-/// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, and [`stream`](#method.stream) for a reply of many items |
+/// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, [`time_left`](Self::time_left) for the caller's timeout, and [`stream`](#method.stream) for a reply of many items |
 /// | [learn of another child's end](#watches) | [`watch`](Self::watch), which passes over moves | [`monitor`](Self::monitor) for one instance |
 /// | [share events](#publishing) | [`publish`](#method.publish), [`subscribe`](#method.subscribe) | |
 /// | [end](#ending) | [`stop`](Self::stop) | [`fail`](Self::fail) after an error |
@@ -53,6 +54,8 @@ pub struct Context<C: Child> {
     /// The cause for the next [`Child::begin_serving`]; `None` while the instance serves.
     pub(crate) next_serve_cause: Option<ServeCause>,
     pub(crate) duty: Duty,
+    /// The deadline of the call that is being handled, and otherwise zero.
+    pub(crate) call_deadline: Time,
     end: Option<Box<StopCause>>,
     // Boxed, because most children have no timers, tasks or deferred replies.
     pub(crate) background: Option<Box<Background<C>>>,
@@ -78,6 +81,7 @@ impl<C: Child> Context<C> {
             cause,
             next_serve_cause: Some(ServeCause::Started),
             duty: Duty::Serving,
+            call_deadline: Time::ZERO,
             end: None,
             background: None,
         }
@@ -281,13 +285,22 @@ impl<C: Child> Context<C> {
     /// Takes over the reply to the call that [`Child::handle`] is handling: the value that `handle` returns is dropped,
     /// and the caller waits for the responder while the child handles other messages. See also [`Child::REPLY_GRACE`].
     ///
-    /// Outside a call the responder does nothing. If this is called twice for one call, only the second responder
+    /// Outside a call the responder is closed. If this is called twice for one call, only the second responder
     /// replies.
     pub fn reply_later(&mut self) -> Responder<C::Reply> {
         let deferred = &mut self.background.get_or_insert_default().deferred;
         deferred
             .get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.sequence)))
-            .responder()
+            .responder(self.call_deadline)
+    }
+
+    /// How much longer the caller of the message that [`Child::handle`] is handling will wait. Use it as the timeout of
+    /// the calls and queries that the reply needs. `None` for a cast, in any other callback, and for a call from a node of
+    /// protocol 9.
+    #[must_use]
+    pub fn time_left(&self) -> Option<Duration> {
+        let has_deadline = self.call_deadline != Time::ZERO && self.call_deadline != NO_DEADLINE;
+        has_deadline.then(|| self.call_deadline.since(self.node_time()))
     }
 }
 

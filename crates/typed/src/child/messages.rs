@@ -43,7 +43,9 @@ pub trait MessageFor<C: Child> {
 /// impl Topic {
 ///     async fn publish(&mut self, Publish(text): Publish, _: &mut Context<Self>) -> usize {
 ///         let readers = self.0.len();
-///         self.0.drain(..).for_each(|reader| reader.send(text.clone()));
+///         for reader in self.0.drain(..) {
+///             reader.send(text.clone());
+///         }
 ///         readers
 ///     }
 ///

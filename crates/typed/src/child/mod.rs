@@ -199,6 +199,12 @@ pub trait Child: Sized + Send + 'static {
         None
     }
 
+    /// Whether a reply is a method's `Err`. The macro writes this function, for the metrics.
+    #[doc(hidden)]
+    fn __is_error(_: &Self::Reply) -> bool {
+        false
+    }
+
     /// Shows the type that the macro's option `handover` moves, for the check of a release.
     #[doc(hidden)]
     fn __show_moved(to: &mut impl MovedType) {

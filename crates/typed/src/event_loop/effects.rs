@@ -21,6 +21,7 @@ use crate::event_loop::children::{NewInstance, StopOrder, unfit};
 use crate::event_loop::reporting::refusals;
 use crate::event_loop::{Caller, Driver};
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
+use crate::instance::overload::Patience;
 use crate::layer::Layer;
 use crate::shared::HubSlot;
 use crate::shared::error::OpenHubError;
@@ -94,7 +95,12 @@ impl Driver {
             }
             Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),
             Effect::Deliver { hub, id, sequence, call, payload } => {
-                self.deliver(hub, &id, sequence, Envelope { payload, call, trace: prefix.trace.take(), shortcut: None })
+                let deadline = call
+                    .as_ref()
+                    .and_then(|call| self.node.hub(&hub)?.call_deadline(sequence, call));
+                let patience = deadline.map(|deadline| Patience { since: now, deadline });
+                let envelope = Envelope { payload, call, patience, trace: prefix.trace.take(), shortcut: None };
+                self.deliver(hub, &id, sequence, envelope)
             }
             Effect::Reply { id, reply } => {
                 if matches!(reply, Reply::Steered(Ok(Steered::Done))) {

@@ -19,9 +19,10 @@ use crate::child::Child;
 use crate::child::codec;
 use crate::handle::resend::{PendingSend, ResendPolicy};
 use crate::instance::current::CurrentInstance;
-use crate::instance::direct::message::{Answer, Call, Cast};
+use crate::instance::direct::message::{Answer, Awaited, Call, Cast};
 use crate::instance::direct::{Ticket, Unrouted, watchdog};
 use crate::instance::mailbox::{Mailbox, PushedCall, PushedCast};
+use crate::instance::overload::Patience;
 use crate::observe::spans::current_trace;
 use crate::observe::witness::{Outgoing, Witness};
 use crate::runtime::BoxFuture;
@@ -187,7 +188,7 @@ impl Hub {
         }
 
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
-            self.push_direct_call::<C>(mailbox, kind, message, timeout)
+            self.push_direct_call::<C>(mailbox, kind, message, Patience { since: now, deadline })
         });
 
         let next = match sent {
@@ -197,12 +198,18 @@ impl Hub {
                 }
 
                 let mut timer = None;
+                let awaited = Awaited(&call);
                 match poll_fn(|cx| self.poll_answer(&call, deadline, &mut timer, cx)).await {
                     Some(Answer::Reply(reply)) => {
+                        awaited.answered();
                         self.0.timing.record_direct_call(self.runtime(), now, kind, id);
                         return Ok(reply);
                     }
                     Some(Answer::Returned(message)) => NextStep::SendEncoded { message, ticket: None },
+                    Some(Answer::Refused(message)) if resend.is_some_and(|resend| resend.waits_for_room) => {
+                        NextStep::SendEncoded { message, ticket: None }
+                    }
+                    Some(Answer::Refused(_)) => NextStep::Fail(Refusal::Overloaded(id.clone()).into()),
                     Some(Answer::Failed(text)) => NextStep::Fail(Refusal::Failed(id.clone(), text).into()),
                     Some(Answer::Gone) if self.is_alive() => NextStep::Fail(Refusal::Gone(id.clone()).into()),
                     Some(Answer::Gone) => NextStep::Fail(Closed.into()),
@@ -245,15 +252,15 @@ impl Hub {
         mailbox: &Arc<Mailbox>,
         kind: u32,
         message: C::Message,
-        timeout: Duration,
+        patience: Patience,
     ) -> DirectAttempt<C> {
         if CurrentInstance::get() == Some(CurrentInstance::of(mailbox)) {
             return DirectAttempt::ToItself;
         }
 
         // The watchdog would find a call with so short a timeout too late, so its caller sets a timer at once.
-        let is_slow = timeout <= watchdog::PERIOD;
-        let call = Arc::new(Call::<C>::new(message, is_slow));
+        let is_slow = patience.deadline <= patience.since + watchdog::PERIOD;
+        let call = Arc::new(Call::<C>::new(message, patience, is_slow));
         match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
             PushedCall::Queued { is_unwatched } => {
                 DirectAttempt::Queued { call, kind, unwatched: is_unwatched.then(|| mailbox.clone()) }

@@ -45,6 +45,10 @@ impl<C: Child> Context<C> {
             return Some(freeze);
         }
 
+        if let Some(deferred) = self.deferred_replies() {
+            deferred.forget_closed();
+        }
+
         renew_if_busy(self, &mut freeze);
         let replies = self.sleep(C::REPLY_GRACE.min(freeze.spare_time(self.node_time())));
         let work_by = freeze.work_by;

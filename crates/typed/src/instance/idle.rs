@@ -18,6 +18,10 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
     let mailbox = mailbox.clone();
     let at = ctx.node_time() + period;
     let tick = move |_: &mut C, ctx: &mut Context<C>| {
+        if let Some(deferred) = ctx.deferred_replies() {
+            deferred.forget_closed();
+        }
+
         let owes_replies = ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
         mailbox.count_idle_tick(owes_replies || ctx.has_work() || ctx.has_deadline());
 

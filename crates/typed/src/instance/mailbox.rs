@@ -33,6 +33,7 @@ use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;
 use crate::instance::direct::message::{AnyCall, AnyCast};
 use crate::instance::direct::remote::SharedShortcut;
+use crate::instance::overload::Patience;
 use crate::instance::own_casts::OwnCasts;
 use crate::instance::progress::{Blocking, CallbackProgress, OpenTasks, SnapshotProgress};
 
@@ -60,6 +61,8 @@ pub(crate) enum MailboxEntry {
 pub(crate) struct Envelope {
     pub(crate) payload: Bytes,
     pub(crate) call: Option<CallKey>,
+    /// `None` for a cast, and for a call that has come without a deadline.
+    pub(crate) patience: Option<Patience>,
     pub(crate) trace: Option<Trace>,
     /// The shortcut that has delivered the call, and may take its reply.
     pub(crate) shortcut: Option<Arc<SharedShortcut>>,
@@ -370,6 +373,14 @@ impl Mailbox {
     /// How many messages are queued.
     pub(crate) fn len(&self) -> usize {
         self.state().queue.len()
+    }
+
+    /// Whether the next message is a call with a deadline.
+    pub(super) fn is_call_next(&self) -> bool {
+        matches!(
+            self.state().queue.front(),
+            Some(MailboxEntry::Call(..) | MailboxEntry::Encoded(Envelope { patience: Some(_), .. }))
+        )
     }
 
     /// How many messages are queued, and how many fit.

@@ -47,6 +47,7 @@
 //! | `State` with an empty `queued` | replaces the event with one that has the messages | `State` with the messages |
 //! | its end | removes the instance | `Unhandled`, and then the end |
 
+mod admission;
 pub(crate) mod background;
 pub(crate) mod beginning;
 pub(crate) mod belongings;
@@ -57,7 +58,9 @@ mod grace;
 mod handover;
 mod idle;
 pub(crate) mod mailbox;
+pub(crate) mod overload;
 pub(crate) mod own_casts;
+pub(crate) mod presence;
 pub(crate) mod progress;
 pub(crate) mod reply;
 mod serving;
@@ -75,20 +78,21 @@ use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll};
 
-use process_hub_core::driver::{ChildEvent, DropCause, ExitReason, StopReason};
+use process_hub_core::Time;
+use process_hub_core::driver::{ChildEvent, ExitReason, StopReason};
 use process_hub_core::id::{ChildId, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
 
-use crate::child::codec::{self, CodecError, Encoding};
+use crate::child::codec;
 use crate::child::context::Context;
 use crate::child::unread;
 use crate::child::{Child, ChildError, StartCause, StopCause, truncated};
 use crate::instance::background::Event;
 use crate::instance::beginning::Duty;
-use crate::instance::direct::message::{Call, Cast};
 use crate::instance::grace::AfterGrace;
-use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
+use crate::instance::mailbox::{Freeze, Mailbox, NextAction};
+use crate::instance::overload::Overload;
 use crate::instance::reply::Caller;
 use crate::observe::spans::Callback;
 use crate::runtime::wait::yield_now;
@@ -188,6 +192,7 @@ struct LiveInstance<C: Child> {
     // Whether the task returns to the runtime before its next action: see `Outcome::Reported`.
     should_park: bool,
     running: Option<Callback>,
+    overload: Overload,
 }
 
 /// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
@@ -340,6 +345,7 @@ impl<C: Child> LiveInstance<C> {
             callbacks_since_yield: 0,
             should_park: false,
             running: None,
+            overload: Overload::default(),
         }
     }
 
@@ -450,7 +456,7 @@ impl<C: Child> LiveInstance<C> {
 
     /// Returns the future that carries out `todo`.
     fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
-        let Self { child, ctx, mailbox, .. } = self;
+        let Self { child, ctx, mailbox, overload, .. } = self;
         match todo {
             Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
             Todo::Background(Event::Run(run)) => {
@@ -462,7 +468,7 @@ impl<C: Child> LiveInstance<C> {
             Todo::Background(Event::Panicked(text)) => {
                 Box::pin(ready(outcome(ctx, Some(Interruption::Panicked(text)))))
             }
-            Todo::Inbox(NextAction::Message(entry)) => match unpack_message(ctx, entry) {
+            Todo::Inbox(NextAction::Message(entry)) => match admission::admit(ctx, overload, entry) {
                 Some((message, caller)) => Box::pin(handle_message(child, ctx, mailbox, message, caller)),
                 None => Box::pin(async {
                     yield_now().await;
@@ -567,32 +573,6 @@ enum Todo<C: Child> {
     Stop(StopReason),
 }
 
-/// Extracts the message and its caller, if any, from a mailbox entry. Returns `None` if there is nothing to handle.
-fn unpack_message<C: Child>(ctx: &Context<C>, entry: MailboxEntry) -> Option<(C::Message, Option<Caller<C>>)> {
-    // The downcasts cannot fail: the child's type was checked when the sender looked up this mailbox.
-    match entry {
-        MailboxEntry::Call(call, _) => {
-            let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
-            Some((call.take()?, Some(Caller::Direct(call))))
-        }
-        MailboxEntry::Cast(cast, _) => {
-            let cast = (cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?;
-            Some((cast.0, None))
-        }
-        MailboxEntry::Encoded(envelope) => match codec::decode_message::<C>(&envelope.payload) {
-            Ok(decoded) => {
-                let message = unread::take(ctx, decoded, "a message");
-                let Envelope { payload, call, shortcut, .. } = envelope;
-                Some((message, call.map(|call| Caller::Encoded(call, Encoding::of(&payload), shortcut))))
-            }
-            Err(error) => {
-                reject_undecodable(ctx, envelope, &error);
-                None
-            }
-        },
-    }
-}
-
 /// Handles a message, and answers its caller unless the child replies later.
 async fn handle_message<C: Child>(
     child: &mut C,
@@ -611,6 +591,7 @@ async fn handle_message<C: Child>(
     let mut reply = None;
     let handle = async {
         reply = Some(child.handle(message, ctx).await);
+        ctx.call_deadline = Time::ZERO;
         // Report the result of `Child::defer_move` to the driver before replying. A caller that receives a reply such
         // as "the job has begun" can then be sure that the child's move to another node is already deferred.
         ctx.report_move_deferral(child);
@@ -650,18 +631,6 @@ async fn handle_message<C: Child>(
     }
 
     outcome
-}
-
-/// Replies with an error to a call whose message cannot be decoded as `C::Message`, or counts such a cast.
-fn reject_undecodable<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
-    if let Some(call) = envelope.call {
-        let reply = Err(crate::CallRefusal::undecodable_reason(ctx.id(), C::KIND, &error.to_string()));
-        report(ctx, ChildEvent::Replied { call, reply });
-    } else {
-        ctx.hub()
-            .shared()
-            .report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Encoding, 1));
-    }
 }
 
 /// Runs a callback. Ends early if it panics, and stops polling it once the instance is killed. Call the callback inside

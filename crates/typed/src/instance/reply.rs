@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::future::pending;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use process_hub_core::Time;
 use process_hub_core::driver::{CallKey, ChildEvent};
 use smol_str::SmolStr;
 
@@ -12,32 +14,69 @@ use crate::child::codec::{self, Encoding};
 use crate::child::{Child, ChildError, truncated};
 use crate::instance::direct::message::{AnyCall, Call};
 use crate::instance::direct::remote::SharedShortcut;
+use crate::instance::presence::Presence;
 use crate::shared::Hub;
 
 /// A reply, or why there is none.
 type Outcome<R> = Result<R, SmolStr>;
 
+/// Returns whether the caller still waited.
+type SendReply<R> = Box<dyn FnOnce(Outcome<R>) -> bool + Send + Sync>;
+
 /// Answers one call, from any task: see [`Context::reply_later`](crate::Context::reply_later).
 ///
-/// If it is dropped unused, the call fails with `Failed`. If the instance ends first, the call fails with `Gone` and
-/// the responder does nothing.
+/// If it is dropped unused, the call fails with `Failed`. If the instance ends first, the call fails with `Gone`.
+///
+/// The responder is *closed* once nobody waits for it: the call has timed out, the caller's node is lost, or the
+/// instance has ended. A caller on the child's node usually closes it sooner, by dropping the call. A closed responder
+/// does nothing, keeps no child from being idle, and delays no move.
 #[cfg_attr(not(doctest), doc = include_str!("../examples/responder.md"))]
 #[must_use = "the call fails if its responder is dropped"]
-pub struct Responder<R>(Option<Box<dyn FnOnce(Outcome<R>) + Send + Sync>>);
+pub struct Responder<R> {
+    send: Option<SendReply<R>>,
+    /// `None` if the responder never closes.
+    presence: Option<Arc<Presence>>,
+}
 
 impl<R> Responder<R> {
     pub(crate) fn new(send: impl FnOnce(Outcome<R>) + Send + Sync + 'static) -> Self {
-        Self(Some(Box::new(send)))
+        let send = |reply| {
+            send(reply);
+            true
+        };
+        Self { send: Some(Box::new(send)), presence: None }
     }
 
-    /// Sends the reply. A caller that has timed out does not get it.
-    pub fn send(mut self, reply: R) {
-        self.finish(Ok(reply));
+    /// Sends the reply. Returns false if the responder is closed, so that the caller certainly does not get it. A caller
+    /// may still give up while the reply is on its way.
+    pub fn send(mut self, reply: R) -> bool {
+        self.finish(Ok(reply))
     }
 
     /// Fails the call with `Failed` and this text. The child keeps running.
     pub fn fail(mut self, error: impl Into<ChildError>) {
         self.finish(Err(error.into().into_text()));
+    }
+
+    /// Whether nobody waits for the reply any more.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.presence.as_ref().is_some_and(|presence| presence.is_closed())
+    }
+
+    /// Completes once the responder is closed. The future does not borrow the responder, so a task can await it beside
+    /// the work for the reply, and drop that work.
+    pub fn closed(&self) -> impl Future<Output = ()> + Send + 'static + use<R>
+    where
+        R: 'static,
+    {
+        let presence = self.presence.clone();
+        async move {
+            match presence {
+                Some(presence) => presence.closed().await,
+                None => pending().await,
+            }
+        }
     }
 
     /// Converts this responder into one that takes a `T` and turns it into the reply with `wrap`. For example, `T` can
@@ -46,13 +85,12 @@ impl<R> Responder<R> {
     where
         R: 'static,
     {
-        Responder(Some(Box::new(move |reply| self.finish(reply.map(wrap)))))
+        let presence = self.presence.take();
+        Responder { send: Some(Box::new(move |reply| self.finish(reply.map(wrap)))), presence }
     }
 
-    fn finish(&mut self, reply: Outcome<R>) {
-        if let Some(send) = self.0.take() {
-            send(reply);
-        }
+    fn finish(&mut self, reply: Outcome<R>) -> bool {
+        self.send.take().is_some_and(|send| send(reply))
     }
 }
 
@@ -78,6 +116,10 @@ pub(crate) enum Caller<C: Child> {
 
 impl<C: Child> Caller<C> {
     pub(crate) fn reply(self, hub: &Hub, sequence: u64, outcome: Outcome<C::Reply>) {
+        if outcome.as_ref().is_ok_and(C::__is_error) {
+            hub.shared().node.stats.error_replies.increment();
+        }
+
         match self {
             Caller::Direct(call) => call.reply(outcome),
             Caller::Encoded(call, asked_in, shortcut) => {
@@ -98,6 +140,15 @@ impl<C: Child> Caller<C> {
             }
         }
     }
+
+    /// Ends a call whose caller has gone. The core must learn of that, since an open call keeps its child awake.
+    fn forget(self, hub: &Hub, sequence: u64) {
+        match self {
+            // The watchdog may have missed the call, and then the caller has no timer yet.
+            Caller::Direct(call) => call.set_slow(),
+            Caller::Encoded(call, ..) => hub.shared().report(sequence, ChildEvent::Expired { call }),
+        }
+    }
 }
 
 /// The calls that an instance has handled and not answered.
@@ -110,12 +161,17 @@ pub(crate) struct DeferredReplies<C: Child> {
 struct State<C: Child> {
     /// The number of the newest responder.
     last_responder: u64,
-    /// `Some` while the newest responder is not yet bound to its caller, which happens when `handle` returns. The inner
-    /// value is the reply, if the responder has already sent one.
-    unbound: Option<Option<Outcome<C::Reply>>>,
-    callers: BTreeMap<u64, Caller<C>>,
+    /// The newest responder, until `handle` returns and it is bound to its caller.
+    unbound: Option<Unbound<C>>,
+    callers: BTreeMap<u64, (Caller<C>, Arc<Presence>)>,
     /// The waker to wake when all callers have been answered.
     waker: Option<Waker>,
+}
+
+struct Unbound<C: Child> {
+    presence: Arc<Presence>,
+    /// The reply, if the responder has already sent one.
+    early: Option<Outcome<C::Reply>>,
 }
 
 impl<C: Child> DeferredReplies<C> {
@@ -124,48 +180,49 @@ impl<C: Child> DeferredReplies<C> {
         Self { hub, sequence, state: Mutex::new(state) }
     }
 
-    pub(crate) fn responder(self: &Arc<Self>) -> Responder<C::Reply> {
+    pub(crate) fn responder(self: &Arc<Self>, deadline: Time) -> Responder<C::Reply> {
         self.discard_unbound();
+        let presence = Arc::new(Presence::new(self.hub.shared().node.clone(), deadline));
         let mut state = self.state();
         state.last_responder += 1;
-        state.unbound = Some(None);
+        state.unbound = Some(Unbound { presence: presence.clone(), early: None });
 
         let deferred = Arc::downgrade(self);
         let number = state.last_responder;
-        Responder(Some(Box::new(move |outcome| {
-            if let Some(deferred) = deferred.upgrade() {
-                deferred.reply(number, outcome);
-            }
-        })))
+        let send = move |outcome| deferred.upgrade().is_some_and(|deferred| deferred.reply(number, outcome));
+        Responder { send: Some(Box::new(send)), presence: Some(presence) }
     }
 
-    /// Forgets a responder that is not bound to any caller, because it was created while no call was being handled.
+    /// Closes a responder that is not bound to any caller, because it was created while no call was being handled.
     pub(crate) fn discard_unbound(&self) {
         let unbound = self.state().unbound.take();
-        drop(unbound);
+        if let Some(unbound) = unbound {
+            unbound.presence.close();
+        }
     }
 
     /// Binds the caller to the responder that `handle` has created. Returns the caller if `handle` created none.
     pub(crate) fn bind(&self, caller: Caller<C>) -> Option<Caller<C>> {
         let mut state = self.state();
-        match state.unbound.take() {
-            None => return Some(caller),
-            Some(None) => {
-                if let Caller::Direct(call) = &caller {
-                    // Make the caller start its own deadline timer now. The watchdog, which normally does that, sees
-                    // only calls that are in a mailbox or being handled.
-                    call.set_slow();
-                }
-
-                let number = state.last_responder;
-                state.callers.insert(number, caller);
-            }
-            Some(Some(outcome)) => {
-                drop(state);
-                caller.reply(&self.hub, self.sequence, outcome);
-            }
+        let Some(Unbound { presence, early }) = state.unbound.take() else { return Some(caller) };
+        if let Some(outcome) = early {
+            drop(state);
+            self.answer(caller, &presence, outcome);
+            return None;
         }
 
+        match &caller {
+            Caller::Direct(call) => {
+                // Make the caller start its own deadline timer now. The watchdog, which normally does that, sees only
+                // calls that are in a mailbox or being handled.
+                call.set_slow();
+                call.share_presence(&presence);
+            }
+            Caller::Encoded(call, ..) => presence.set_node(&call.caller),
+        }
+
+        let number = state.last_responder;
+        state.callers.insert(number, (caller, presence));
         None
     }
 
@@ -183,18 +240,43 @@ impl<C: Child> DeferredReplies<C> {
         !self.state().callers.is_empty()
     }
 
-    fn reply(&self, number: u64, outcome: Outcome<C::Reply>) {
+    /// Drops the calls whose callers have gone, so that they are no longer owed.
+    pub(crate) fn forget_closed(&self) {
+        let closed = Vec::from_iter(self.state().callers.extract_if(.., |_, (_, presence)| presence.is_closed()));
+        for (_, (caller, _)) in closed {
+            caller.forget(&self.hub, self.sequence);
+        }
+    }
+
+    /// Returns whether the caller still waited.
+    fn reply(&self, number: u64, outcome: Outcome<C::Reply>) -> bool {
         let mut state = self.state();
-        if let Some(caller) = state.callers.remove(&number) {
+        if let Some((caller, presence)) = state.callers.remove(&number) {
             let waker = if state.callers.is_empty() { state.waker.take() } else { None };
             drop(state);
-            caller.reply(&self.hub, self.sequence, outcome);
+            let is_sent = self.answer(caller, &presence, outcome);
             waker.into_iter().for_each(Waker::wake);
-        } else if number == state.last_responder
-            && let Some(early) = &mut state.unbound
-        {
-            *early = Some(outcome);
+            return is_sent;
         }
+
+        if number != state.last_responder {
+            return false;
+        }
+        let Some(unbound) = &mut state.unbound else { return false };
+        unbound.early = Some(outcome);
+        !unbound.presence.is_closed()
+    }
+
+    /// Returns whether the caller still waited. Either way, it waits no longer.
+    fn answer(&self, caller: Caller<C>, presence: &Presence, outcome: Outcome<C::Reply>) -> bool {
+        let is_awaited = !presence.is_closed();
+        presence.close();
+        if is_awaited {
+            caller.reply(&self.hub, self.sequence, outcome);
+        } else {
+            caller.forget(&self.hub, self.sequence);
+        }
+        is_awaited
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
@@ -206,7 +288,9 @@ impl<C: Child> DeferredReplies<C> {
 impl<C: Child> Drop for DeferredReplies<C> {
     /// Aborts the direct calls. The core answers the other callers when it learns that the instance has ended.
     fn drop(&mut self) {
-        for caller in self.state().callers.values() {
+        self.discard_unbound();
+        for (caller, presence) in self.state().callers.values() {
+            presence.close();
             if let Caller::Direct(call) = caller {
                 call.abort();
             }

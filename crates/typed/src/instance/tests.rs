@@ -195,7 +195,16 @@ async fn undecodable_messages_are_refused_harmlessly() {
 
     let call = Some(process_hub_core::driver::CallKey { caller: crate::testing::member("n2", 1), number: 5 });
     mailbox
-        .push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call, trace: None, shortcut: None }, 4)
+        .push(
+            super::mailbox::Envelope {
+                payload: Bytes::from_static(&[250, 1]),
+                call,
+                patience: None,
+                trace: None,
+                shortcut: None,
+            },
+            4,
+        )
         .unwrap()
         .into_iter()
         .for_each(std::task::Waker::wake);
@@ -301,7 +310,8 @@ async fn a_drop_panic_still_counts_as_killed() {
 async fn a_full_mailbox_hands_the_message_back() {
     let alone = DriverlessHub::new();
     let mailbox = alone.run::<Puppet>(1, StartMode::Never);
-    let envelope = || super::Envelope { payload: Bytes::new(), call: None, trace: None, shortcut: None };
+    let envelope =
+        || super::mailbox::Envelope { payload: Bytes::new(), call: None, patience: None, trace: None, shortcut: None };
     assert!(mailbox.push(envelope(), 2).is_ok());
     assert!(mailbox.push(envelope(), 2).is_ok());
     assert!(mailbox.push(envelope(), 2).is_err());

@@ -13,6 +13,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::instance::direct::remote::SharedShortcut;
 use crate::instance::mailbox::Envelope;
+use crate::instance::overload::Patience;
 use crate::links::LinkId;
 use crate::runtime::Runtime;
 use crate::runtime::wait::within;
@@ -130,11 +131,14 @@ impl<'a> Receiver<'a> {
         let (handle, shortcut) = &*found;
         let shared = handle.shared();
         let mut waker = None;
-        let taken = shortcut
-            .lock()
-            .receive(message, |id, sequence, kind, Queued { call, payload, trace, .. }| {
+        let taken = shortcut.lock().receive(
+            now,
+            message,
+            |id, sequence, kind, Queued { call, payload, trace, deadline, .. }| {
                 let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
-                let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
+                let patience = deadline.map(|deadline| Patience { since: now, deadline });
+                let shortcut = call.as_ref().map(|_| shortcut.clone());
+                let envelope = Envelope { payload, call, patience, trace, shortcut };
                 let accepts = |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
                 let pushed = shared
                     .routes
@@ -146,7 +150,8 @@ impl<'a> Receiver<'a> {
 
                 waker = woken;
                 true
-            });
+            },
+        );
 
         match taken? {
             Taken::Delivered => {

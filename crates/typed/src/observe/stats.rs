@@ -92,6 +92,14 @@ counters! {
     children_blocked,
     /// Messages refused because a mailbox was full.
     mailbox_full,
+    /// Calls that children have skipped, because their callers had given up.
+    calls_expired,
+    // Manual: See [overload](../children/messaging.md#deadlines-and-overload)
+    /// Calls that overloaded children have refused, so that more recent ones get their replies in time.
+    calls_shed,
+    // Manual: Counted for ordinary kinds of the macro `child`
+    /// Replies that were a method's `Err`.
+    error_replies,
     /// Hook handlers that panicked, timed out, or returned an invalid spec.
     hook_handlers_failed,
     /// Hook handlers that panicked.

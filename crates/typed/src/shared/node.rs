@@ -81,6 +81,11 @@ impl NodeShared {
         links::holder(&self.members.borrow(), member, addr).is_some()
     }
 
+    /// Whether this incarnation of another node is down, has left or was replaced.
+    pub(crate) fn has_lost(&self, peer: &Member) -> bool {
+        is_lost(&self.members.borrow(), peer)
+    }
+
     /// Completes when the present incarnation of another node is down, has left or was replaced.
     pub(crate) fn loss_of(&self, node: &NodeId) -> impl Future<Output = ()> + Send + use<> {
         let mut members = self.members.subscribe();

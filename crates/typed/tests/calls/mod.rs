@@ -1,5 +1,6 @@
 //! The ways in which a message reaches a child.
 
+mod deadlines;
 mod direct;
 mod frames;
 mod groups;

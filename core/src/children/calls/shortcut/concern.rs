@@ -107,11 +107,8 @@ impl<'a> Concern<'a> {
                 (Some((hub, &peer.node)), needs)
             }
             Input::Child { hub, sequence, event } => match event {
-                ChildEvent::Started
-                | ChildEvent::Refused { .. }
-                | ChildEvent::Room { .. }
-                | ChildEvent::Working { .. } => return None,
-                ChildEvent::Replied { call, .. } => {
+                ChildEvent::Started | ChildEvent::Room { .. } | ChildEvent::Working { .. } => return None,
+                ChildEvent::Replied { call, .. } | ChildEvent::Refused { call } | ChildEvent::Expired { call } => {
                     (Some((hub, &call.caller.node)), NeededCalls::Delivered(*sequence, call.number))
                 }
                 _ => (None, NeededCalls::Instance(hub, *sequence)),
@@ -144,7 +141,7 @@ impl<T> Shortcut<T> {
                 NeededCalls::Link(node) => *node == self.peer.node,
                 NeededCalls::Received => self.caller_history.is_some(),
                 NeededCalls::Sent(number) => self.sent.contains_key(&number),
-                NeededCalls::Delivered(sequence, number) => self.delivered.contains(&(sequence, number)),
+                NeededCalls::Delivered(sequence, number) => self.delivered.contains_key(&(sequence, number)),
                 NeededCalls::Instance(hub, sequence) => {
                     *hub == self.hub && self.delivered.range((sequence, 0)..=(sequence, u64::MAX)).next().is_some()
                 }

@@ -76,10 +76,11 @@ impl Calls {
         // The peer's calls to this node.
         let delivered = take(&mut shortcut.delivered);
         if let Some(received) = shortcut.caller_history.take() {
-            self.callers.merge(peer, received, delivered.iter().map(|(_, number)| *number));
+            self.callers.merge(peer, received, delivered.keys().map(|(_, number)| *number));
         }
-        for (sequence, number) in delivered {
-            self.delivered.insert((sequence, CallKey { caller: peer.clone(), number }));
+        for ((sequence, number), deadline) in delivered {
+            self.delivered
+                .insert((sequence, CallKey { caller: peer.clone(), number }), deadline);
         }
 
         let cast_bytes = take(&mut shortcut.cast_bytes);

@@ -24,7 +24,7 @@ mod loan;
 mod tests;
 
 use alloc::boxed::Box;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use core::ops::Range;
 use core::time::Duration;
 
@@ -105,8 +105,9 @@ pub struct Shortcut<T> {
     sent: BTreeMap<u64, Box<OpenCall<T>>>,
     /// The continuation of the core's record of the peer's messages. `None` while the core may extend that record.
     caller_history: Option<CallerHistory>,
-    /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number.
-    delivered: BTreeSet<(u64, u64)>,
+    /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number,
+    /// with the call's deadline.
+    delivered: BTreeMap<(u64, u64), Option<Time>>,
     /// Whether the shortcut has taken a packet since the last recall.
     has_received: bool,
     /// The bytes of the plain casts among those packets.
@@ -126,7 +127,7 @@ impl<T> Shortcut<T> {
             max_sent: 0,
             sent: BTreeMap::new(),
             caller_history: None,
-            delivered: BTreeSet::new(),
+            delivered: BTreeMap::new(),
             has_received: false,
             cast_bytes: 0,
         }
@@ -205,6 +206,7 @@ impl<T> Shortcut<T> {
             id: to.id(),
             sequence: copy.sequence,
             terms,
+            timeout: Some(options.timeout),
             kind: None,
             trace: trace.as_ref(),
             payload,
@@ -243,6 +245,7 @@ impl<T> Shortcut<T> {
     /// core has delivered to that instance, and has emitted no other effect about the instance or its child since.
     pub fn receive(
         &mut self,
+        now: Time,
         Packet(message): &Packet,
         deliver: impl FnOnce(&ChildId, u64, Option<&Kind>, Queued) -> bool,
     ) -> Option<Taken<T>> {
@@ -272,12 +275,14 @@ impl<T> Shortcut<T> {
             .caller_history
             .as_mut()
             .filter(|received| !self.is_closed && number > received.highest_seen())?;
-        if !deliver(id, sequence, kind, call.queued(&self.peer)) {
+        let queued = call.queued(now, &self.peer);
+        let deadline = queued.deadline;
+        if !deliver(id, sequence, kind, queued) {
             return None;
         }
 
         received.record_if_new(number);
-        self.delivered.extend(reply.then_some((sequence, number)));
+        self.delivered.extend(reply.then_some(((sequence, number), deadline)));
         self.has_received = true;
         if !reply {
             self.cast_bytes = self.cast_bytes.saturating_add(weight_of(call.payload));
@@ -296,7 +301,7 @@ impl<T> Shortcut<T> {
         send: impl FnOnce(Packet) -> bool,
     ) -> bool {
         let is_sent = reply.len() <= limits::PAYLOAD
-            && self.delivered.contains(&(sequence, number))
+            && self.delivered.contains_key(&(sequence, number))
             && send(self.packet(HubMessage::CallReply { number, reply: Ok(reply.clone()) }));
         if is_sent {
             self.delivered.remove(&(sequence, number));
@@ -312,7 +317,7 @@ impl<T> Shortcut<T> {
     /// Fails the calls of local callers. The peer may or may not have handled them.
     pub fn abandon(&mut self) -> impl Iterator<Item = (T, Reply)> + use<T> {
         self.caller_history = None;
-        self.delivered = BTreeSet::new();
+        self.delivered = BTreeMap::new();
         core::mem::take(&mut self.sent).into_values().map(|open| {
             let OpenCall { caller, to, .. } = *open;
             (caller, Reply::Call(Err(CallError::Gone(to.id().clone()))))

@@ -36,7 +36,9 @@ fn call(shortcut: &mut Shortcut<char>, to: &Target, timeout: Duration) -> Option
     let call = Outgoing { to, payload: &Bytes::new(), options: &SendOptions::call(timeout) };
     let mut sent = None;
     let send = |Packet(message)| {
-        let Message::Hub { body: HubMessage::Call { number, sequence: 7, .. }, .. } = message else { return false };
+        let Message::Hub { body: HubMessage::CallWithTerms { number, sequence: 7, .. }, .. } = message else {
+            return false;
+        };
         sent = Some(number);
         true
     };
@@ -51,14 +53,14 @@ fn call_child(shortcut: &mut Shortcut<char>) -> Option<u64> {
 
 fn answer(shortcut: &mut Shortcut<char>, number: u64, reply: Result<Bytes, CallError>) -> Option<Taken<char>> {
     let packet = shortcut.packet(HubMessage::CallReply { number, reply });
-    shortcut.receive(&packet, |_, _, _, _| unreachable!("a reply reaches no mailbox"))
+    shortcut.receive(Time::ZERO, &packet, |_, _, _, _| unreachable!("a reply reaches no mailbox"))
 }
 
 /// Whether the shortcut takes the peer's call to the instance 7, whose mailbox may be full.
 fn accepts_call(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> bool {
     let body = HubMessage::Call { number, id: child(), sequence: 7, reply: true, payload: Bytes::new() };
     let packet = shortcut.packet(body);
-    shortcut.receive(&packet, |_, _, _, _| has_room).is_some()
+    shortcut.receive(Time::ZERO, &packet, |_, _, _, _| has_room).is_some()
 }
 
 #[test]
@@ -121,7 +123,7 @@ fn the_core_continues_the_record_of_a_shortcut() {
         callers.merge(
             &peer,
             shortcut.caller_history.take().unwrap(),
-            shortcut.delivered.iter().map(|(_, number)| *number),
+            shortcut.delivered.keys().map(|(_, number)| *number),
         );
         assert!((5..=last).all(|number| !callers.record_if_new(&peer, number, false)));
         let fates = callers.outcomes(NOW, &peer, Boot(1), &[6, last, last + 1]);

@@ -51,7 +51,7 @@ impl Waiters {
     pub(crate) fn send_answer(&self, id: CallId, answer: Answer) {
         let waiter = self.table(id).open.remove(&id);
         match waiter {
-            Some(Waiter::Call(responder, _)) => responder.send(answer),
+            Some(Waiter::Call(responder, _)) => _ = responder.send(answer),
             Some(Waiter::Post(relay)) => _ = relay.send(answer),
             Some(Waiter::Lookup(_)) | None => {}
         }

@@ -1,7 +1,8 @@
 //! Calls and casts that reach a local mailbox as typed values, without being encoded.
 
 use std::any::Any;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 use std::{fmt, mem};
 
@@ -10,6 +11,8 @@ use smol_str::SmolStr;
 
 use crate::child::Child;
 use crate::child::codec::{self, CodecError};
+use crate::instance::overload::Patience;
+use crate::instance::presence::Presence;
 
 /// A type-erased [`Cast`].
 pub(crate) trait AnyCast: Any + Send {
@@ -35,12 +38,19 @@ pub(crate) trait AnyCall: Any + Send + Sync {
 
 /// A message and its reply, in one allocation. Either the instance takes the message or the caller gets it back, so it
 /// is handled at most once.
-pub(crate) struct Call<C: Child>(Mutex<State<C>>);
+pub(crate) struct Call<C: Child> {
+    pub(crate) patience: Patience,
+    /// Whether the call may have waited for long. The instance reads the clock only for such a call.
+    was_slow: AtomicBool,
+    state: Mutex<State<C>>,
+}
 
 struct State<C: Child> {
     stage: Stage<C>,
     is_slow: bool,
     caller: Option<Waker>,
+    /// Set if a responder has the call.
+    presence: Option<Arc<Presence>>,
 }
 
 enum Stage<C: Child> {
@@ -58,14 +68,22 @@ pub(crate) enum Answer<C: Child> {
     Gone,
     /// The instance has not seen the message and never will.
     Returned(C::Message),
+    /// The instance has not handled the message, because it is overloaded.
+    Refused(C::Message),
 }
 
 impl<C: Child> Call<C> {
-    pub(crate) fn new(message: C::Message, slow: bool) -> Self {
-        Self(Mutex::new(State { stage: Stage::Queued(message), is_slow: slow, caller: None }))
+    pub(crate) fn new(message: C::Message, patience: Patience, is_slow: bool) -> Self {
+        let state = State { stage: Stage::Queued(message), is_slow, caller: None, presence: None };
+        Self { patience, was_slow: AtomicBool::new(is_slow), state: Mutex::new(state) }
     }
 
-    /// Takes the message, unless the call was aborted.
+    #[inline]
+    pub(crate) fn was_slow(&self) -> bool {
+        self.was_slow.load(Ordering::Relaxed)
+    }
+
+    /// Takes the message, unless the call was aborted or its caller has gone.
     pub(crate) fn take(&self) -> Option<C::Message> {
         let mut state = self.state();
         match mem::replace(&mut state.stage, Stage::Taken) {
@@ -82,6 +100,39 @@ impl<C: Child> Call<C> {
         if matches!(state.stage, Stage::Taken) {
             state.stage = Stage::Answered(reply.map_or_else(Answer::Failed, Answer::Reply));
             wake(state);
+        }
+    }
+
+    /// Gives the message that was taken back to the caller.
+    pub(crate) fn refuse(&self, message: C::Message) {
+        let mut state = self.state();
+        if matches!(state.stage, Stage::Taken) {
+            state.stage = Stage::Answered(Answer::Refused(message));
+            wake(state);
+        }
+    }
+
+    /// Ends the call without an answer, because its caller waits no longer.
+    #[cold]
+    pub(crate) fn abandon(&self) {
+        let mut state = self.state();
+        let stage = mem::replace(&mut state.stage, Stage::Finished);
+        let presence = state.presence.take();
+        drop(state);
+
+        presence.inspect(|presence| presence.close());
+        // Outside the lock, because dropping a message or a reply runs user code.
+        drop(stage);
+    }
+
+    /// Lets a responder learn when the caller goes.
+    pub(crate) fn share_presence(&self, presence: &Arc<Presence>) {
+        let mut state = self.state();
+        if matches!(state.stage, Stage::Finished) {
+            drop(state);
+            presence.close();
+        } else {
+            state.presence = Some(presence.clone());
         }
     }
 
@@ -104,7 +155,7 @@ impl<C: Child> Call<C> {
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
         // Ignoring lock poisoning is safe, because no code that can panic runs under the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -120,9 +171,26 @@ impl<C: Child> AnyCall for Call<C> {
     }
 
     fn set_slow(&self) {
+        self.was_slow.store(true, Ordering::Relaxed);
         let mut state = self.state();
         state.is_slow = true;
         wake(state);
+    }
+}
+
+/// The caller's hold on a call. Dropping it before the answer abandons the call.
+pub(crate) struct Awaited<'a, C: Child>(pub(crate) &'a Call<C>);
+
+impl<C: Child> Awaited<'_, C> {
+    #[inline]
+    pub(crate) fn answered(self) {
+        mem::forget(self);
+    }
+}
+
+impl<C: Child> Drop for Awaited<'_, C> {
+    fn drop(&mut self) {
+        self.0.abandon();
     }
 }
 

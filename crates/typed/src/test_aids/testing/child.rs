@@ -15,6 +15,7 @@ use super::executor::Executor;
 use super::{FakeChildren, node_without_driver, or_panic, token};
 use crate::child::codec;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
+use crate::instance::overload::Patience;
 use crate::instance::{Job, run_observed};
 use crate::shared::{ChildReport, Command, Report};
 use crate::{
@@ -61,6 +62,8 @@ struct Host {
     working: BTreeSet<u64>,
     /// Numbers the instances and their tokens.
     count: u64,
+    /// Numbers the calls.
+    calls: u64,
 }
 
 impl<C: Child> TestChild<C> {
@@ -113,6 +116,7 @@ impl<C: Child> TestChild<C> {
             exits: BTreeMap::new(),
             working: BTreeSet::new(),
             count: 0,
+            calls: 0,
         };
 
         Ok(Self {
@@ -126,18 +130,33 @@ impl<C: Child> TestChild<C> {
     /// Sends a message, and returns the reply. Panics if the call fails.
     #[track_caller]
     pub fn call(&mut self, message: C::Message) -> C::Reply {
-        self.deliver(&message, Some(CallKey { caller: self.host.hub.member().clone(), number: 0 }));
-        let reply = self.host.wait(self.instance.sequence, |answer| match answer? {
+        let reply = self.call_within(TIMEOUT, message);
+        or_panic("the call has failed", reply.ok_or_else(|| self.host.silence()))
+    }
+
+    /// Like [`TestChild::call`], for a caller that gives up after `timeout` and then gets `None`. The child sees that
+    /// deadline in [`Context::time_left`], and its [`Responder`](crate::Responder) closes.
+    #[track_caller]
+    pub fn call_within(&mut self, timeout: Duration, message: C::Message) -> Option<C::Reply> {
+        // A late reply to an earlier call is not this call's.
+        self.host.calls += 1;
+        self.host.answer = None;
+        let call = CallKey { caller: self.host.hub.member().clone(), number: self.host.calls };
+        let since = self.host.executor.now();
+        let deadline = since + timeout;
+        self.deliver(&message, Some(call), Some(Patience { since, deadline }));
+
+        let reply = self.host.wait_until(deadline, self.instance.sequence, |answer| match answer? {
             ChildEvent::Replied { reply, .. } => Some(reply.map_err(ChildError::new)),
             _ => None,
-        });
-        or_panic("the reply cannot be read", codec::decode(&or_panic("the call has failed", reply)))
+        })?;
+        Some(or_panic("the reply cannot be read", codec::decode(&or_panic("the call has failed", reply))))
     }
 
     /// Sends a message without waiting for a reply.
     #[track_caller]
     pub fn cast(&mut self, message: C::Message) {
-        self.deliver(&message, None);
+        self.deliver(&message, None, None);
         self.host.settle();
     }
 
@@ -218,7 +237,7 @@ impl<C: Child> TestChild<C> {
         if moved.is_ok() {
             std::mem::swap(&mut self.instance, &mut other);
             for queued in other.mailbox.drain(|| ()) {
-                self.push(queued.payload, queued.call);
+                self.push(queued.payload, queued.call, None);
             }
         }
 
@@ -252,18 +271,18 @@ impl<C: Child> TestChild<C> {
     }
 
     #[track_caller]
-    fn deliver(&mut self, message: &C::Message, call: Option<CallKey>) {
+    fn deliver(&mut self, message: &C::Message, call: Option<CallKey>, patience: Option<Patience>) {
         self.host.settle();
         assert_eq!(self.exit_reason(), None, "the instance has ended, and takes no message");
-        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call);
+        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call, patience);
     }
 
     #[track_caller]
-    fn push(&self, payload: bytes::Bytes, call: Option<CallKey>) {
+    fn push(&self, payload: bytes::Bytes, call: Option<CallKey>, patience: Option<Patience>) {
         let pushed = self
             .instance
             .mailbox
-            .push(Envelope { payload, call, trace: None, shortcut: None }, usize::MAX);
+            .push(Envelope { payload, call, patience, trace: None, shortcut: None }, usize::MAX);
         assert!(pushed.is_ok(), "the mailbox is full: let the child work with `advance`");
         pushed.into_iter().flatten().for_each(Waker::wake);
     }
@@ -345,7 +364,8 @@ impl Host {
                 Report::Event(ChildEvent::Belongings { belongings, .. }) => self.belongings = Some(belongings),
                 Report::Event(ChildEvent::Working { has_work: true }) => _ = self.working.insert(sequence),
                 Report::Event(ChildEvent::Working { has_work: false }) => _ = self.working.remove(&sequence),
-                Report::Event(ChildEvent::Idle) => {}
+                Report::Event(ChildEvent::Idle | ChildEvent::Expired { .. }) => {}
+                Report::Event(ChildEvent::Replied { call, .. }) if call.number != self.calls => {}
                 Report::Event(event) => self.answer = Some(event),
                 _ => {}
             }
@@ -357,24 +377,39 @@ impl Host {
     fn wait<T>(
         &mut self,
         sequence: u64,
-        mut found: impl FnMut(Option<ChildEvent>) -> Option<Result<T, ChildError>>,
+        found: impl FnMut(Option<ChildEvent>) -> Option<Result<T, ChildError>>,
     ) -> Result<T, ChildError> {
-        let deadline = self.deadline();
+        let result = self.wait_until(self.deadline(), sequence, found);
+        or_panic("the wait has failed", result.ok_or_else(|| self.silence()))
+    }
+
+    /// Like [`Host::wait`], but returns `None` at the deadline.
+    #[track_caller]
+    fn wait_until<T>(
+        &mut self,
+        deadline: Time,
+        sequence: u64,
+        mut found: impl FnMut(Option<ChildEvent>) -> Option<Result<T, ChildError>>,
+    ) -> Option<Result<T, ChildError>> {
         loop {
             self.settle();
             if let Some(result) = found(self.answer.take()) {
-                return result;
+                return Some(result);
             }
             if let Some(reason) = self.exits.get(&sequence) {
-                return Err(ChildError::new(format!("the instance has ended: {reason:?}")));
+                return Some(Err(ChildError::new(format!("the instance has ended: {reason:?}"))));
             }
-
-            assert!(
-                self.executor.wake_next(deadline),
-                "`{}` has not answered in {TIMEOUT:?} of virtual time: use a plain `#[test]`, and a resource in place of real I/O",
-                self.spec.id
-            );
+            if !self.executor.wake_next(deadline) {
+                return None;
+            }
         }
+    }
+
+    fn silence(&self) -> String {
+        format!(
+            "`{}` has not answered in {TIMEOUT:?} of virtual time: use a plain `#[test]`, and a resource in place of real I/O",
+            self.spec.id
+        )
     }
 }
 
