@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, stream};
+use futures_util::future::{self, BoxFuture};
+use futures_util::{FutureExt, StreamExt, stream};
 use process_hub::__private::layer::Layer;
 use process_hub::prelude::*;
 use process_hub::{EndReason, Restart, ServeCause, StopReason};
@@ -264,6 +264,9 @@ where
                 record.lock().history.requests[request].handled_at.push(record.now());
                 let handler = record.lock().history.callbacks.len();
                 record.lock().history.requests[request].handler = Some(handler);
+
+                let is_call = record.lock().history.requests[request].verb == Verb::Call;
+                assert_eq!(ctx.time_left().is_some(), is_call, "only a call has a deadline");
 
                 _ = self.turn(Occasion::Message, Some(job.dice), Some(job), ctx).await;
                 return Some(request);
@@ -565,6 +568,12 @@ where
                 });
 
                 let task = add_task();
+                // Half of the tasks for a reply end when their callers go.
+                let closed = reply.as_ref().map(|(responder, ..)| responder.closed());
+                let work = match closed {
+                    Some(closed) if turn.dice.one_in(2) => future::select(work, closed.boxed()).map(drop).boxed(),
+                    _ => work,
+                };
                 ctx.spawn(work, move |_, (), _| {
                     record.lock().history.tasks[task].span.to = record.now();
                     if let Some((responder, request, _end)) = reply {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::history::*;
+use super::unblocked::transfers;
 use super::{Promise, Report, Subject, Topic};
 
 /// A node keeps the casts of a child with neither a serving instance nor a state for five minutes.
@@ -59,6 +60,18 @@ fn messages(history: &History, report: &mut Report) {
         report.check(Topic(Promise::Accounted, Subject::Messages), allowed.contains(&handled), || {
             format!("a message is handled {handled} times after {:?}: {}", message.answer, history.describe(number))
         });
+
+        // A call's time begins anew on each node, so the child's node may count it for as much longer as it travelled.
+        let late = Span {
+            from: message.span.from,
+            to: message.handled_at.first().copied().unwrap_or_default(),
+        };
+        if message.verb == Verb::Call && message.answer == Answer::TimedOut && !history.is_partitioned(late) {
+            let is_awaited = late.to <= message.span.to + NEWS + transfers(history, late);
+            report.check(Topic(Promise::Accounted, Subject::Messages), is_awaited, || {
+                format!("a call is handled at {:.2?}, after its caller gave up: {}", late.to, history.describe(number))
+            });
+        }
     }
 }
 

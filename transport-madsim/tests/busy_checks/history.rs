@@ -12,6 +12,9 @@ pub(super) const NEWS: Duration = Duration::from_secs(1);
 /// The default of `Child::REPLY_GRACE`.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 
+/// How long a child that must move may take no message, so that its tasks can end.
+pub(super) const LAST_SECONDS: Duration = Duration::from_millis(4_500);
+
 #[derive(Clone, Debug, Default)]
 pub struct History {
     pub children: Vec<Child>,
@@ -170,6 +173,11 @@ impl Leave {
     /// For this long, a leave moves only some children at a time, and waits for their successors to serve.
     pub(super) fn pacing(&self) -> Duration {
         self.timeout / 3
+    }
+
+    /// The time in which the leave waits for tasks.
+    pub(super) fn first_half(&self) -> Span {
+        Span { from: self.span.from, to: self.span.from + self.timeout / 2 }
     }
 
     pub(super) fn has_timed_out(&self) -> bool {
@@ -423,6 +431,25 @@ impl History {
     pub(super) fn callbacks_of(&self, child: usize) -> impl Iterator<Item = (usize, &Callback)> {
         let all = self.callbacks.iter().enumerate();
         all.filter(move |(_, it)| self.instances[it.instance].child == child)
+    }
+
+    /// When each task of the child ran. A task that was cut off ran until its instance ended.
+    pub(super) fn tasks_of(&self, child: usize) -> impl Iterator<Item = Span> {
+        self.tasks.iter().filter_map(move |task| {
+            let instance = &self.instances[task.instance];
+            (instance.child == child).then_some(Span { to: task.span.to.min(instance.lifetime.to), ..task.span })
+        })
+    }
+
+    /// For how much of `span` the child had a task.
+    pub(super) fn time_with_tasks(&self, child: usize, span: Span) -> Duration {
+        let mut rest = span;
+        let mut total = Duration::ZERO;
+        for task in self.tasks_of(child) {
+            total += task.within(rest);
+            rest.from = rest.from.max(task.to);
+        }
+        total
     }
 
     pub(super) fn leaves(&self) -> impl Iterator<Item = (usize, &Leave)> {

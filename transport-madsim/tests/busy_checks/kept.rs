@@ -52,6 +52,7 @@ fn can_be_kept(history: &History, child: usize, span: Span) -> bool {
 fn has_time_for_snapshot(history: &History, child: usize, node: usize, leave: &Leave) -> bool {
     let rest = Span { from: leave.span.from + leave.pacing(), to: leave.span.from + leave.timeout };
     let mut needed = GRACE + PROTOCOL + transfers(history, leave.span);
+    needed += history.time_with_tasks(child, Span { from: rest.from, ..leave.first_half() });
     for (_, callback) in history.callbacks_of(child) {
         let instance = &history.instances[callback.instance];
         let is_of_successor = matches!(callback.occasion, Occasion::Start | Occasion::Accept | Occasion::Serve);

@@ -219,6 +219,11 @@ const CASES: &[(Topic, Change, Change)] = &[
         |it| _ = it.requests[0].handled_at.remove(0),
     ),
     (
+        Topic(Accounted, Subject::Messages),
+        |it| it.requests[1].handled_at.push(at(29)),
+        |it| it.requests[1].handled_at[0] = at(25),
+    ),
+    (
         Topic(Accounted, Subject::Casts),
         |it| {
             it.requests[0].verb = Verb::PlainCast;
@@ -354,6 +359,15 @@ const CASES: &[(Topic, Change, Change)] = &[
             it.instances[2].end = Some((at(31), End::Removed));
         },
         |it| it.instances[2].end = Some((at(34), End::Removed)),
+    ),
+    (
+        Topic(Truthful, Subject::Idleness),
+        |it| {
+            it.children[0].idle_timeout = Some(at(4));
+            it.instances[2].end = Some((at(34), End::Removed));
+            it.tasks.push(Task { instance: 2, span: Span::since(at(28)) });
+        },
+        |it| it.tasks[1].span.to = at(29),
     ),
     (
         Topic(Truthful, Subject::Successors),

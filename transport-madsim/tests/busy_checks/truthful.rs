@@ -43,7 +43,11 @@ fn failed_leaves(history: &History, report: &mut Report) {
             .moved_states()
             .any(|(number, moving)| moving.overlaps(leave.span) && history.has_lost_state(&history.instances[number]));
         let has_lost_cast = history.requests.iter().any(|it| it.is_cast() && it.queued().is_open());
-        let holds = leave.has_succeeded || has_lost_instance || has_lost_kept_state || has_lost_cast;
+        let has_cut_task = history.tasks.iter().any(|task| {
+            let instance = &history.instances[task.instance];
+            task.span.is_open() && instance.node == node && instance.lifetime.overlaps(leave.span)
+        });
+        let holds = leave.has_succeeded || has_lost_instance || has_cut_task || has_lost_kept_state || has_lost_cast;
         report.check(Topic(Promise::Truthful, Subject::Leaves), holds, || {
             format!("a leave fails without a loss: that of {}, {:?}", history.nodes[node].name, leave.account)
         });
@@ -101,10 +105,14 @@ fn idle_children(history: &History, report: &mut Report) {
             .notes
             .iter()
             .any(|it| it.instance == number && matches!(it.what, What::Receives { .. }) && idle.contains(it.at));
+        let has_task = history
+            .tasks
+            .iter()
+            .any(|it| it.instance == number && it.span.is_open() && it.span.from < idle.to);
 
         report.check(
             Topic(Promise::Truthful, Subject::Idleness),
-            timeout.is_some() && !has_message && !has_event,
+            timeout.is_some() && !has_message && !has_event && !has_task,
             || format!("an active child is removed as idle: {} at {at:.2?}", history.name_of(number)),
         );
     }

@@ -71,7 +71,11 @@ fn judge_leave(history: &History, node: usize, leave: &Leave, report: &mut Repor
     // Each other act may change a child's target, and the move then begins again.
     let others = history.leaves().filter(|(other, _)| *other != node).map(|(_, it)| &it.span);
     let rounds = 1 + others.chain(&history.acts).filter(|it| it.overlaps(span)).count();
-    let moving = children.iter().map(|child| time_to_move(history, *child, span, rounds)).max();
+    let for_tasks = |child: usize| history.time_with_tasks(child, leave.first_half());
+    let moving = children
+        .iter()
+        .map(|child| for_tasks(*child) + time_to_move(history, *child, span, rounds))
+        .max();
 
     // The node also awaits the answer to a sender that has gone.
     let awaited = |it: &Request| {
@@ -152,7 +156,7 @@ fn has_cause(history: &History, request: &Request) -> bool {
         Answer::None | Answer::Done | Answer::TimedOut => true,
         Answer::Overloaded if request.verb != Verb::Call => true,
         _ if request.verb == Verb::Command => true,
-        Answer::Overloaded => is_crowded(history, request.targets[0], span),
+        Answer::Overloaded => is_crowded(history, request.targets[0], span) || is_overloaded(history, request),
         Answer::StateWaits => history.pauses_long(request.targets[0], Duration::ZERO, span),
         Answer::SelfWait => waiter == Some(request.targets[0]),
         Answer::Closed => history.nodes[request.node].leave.is_some(),
@@ -166,6 +170,19 @@ fn has_cause(history: &History, request: &Request) -> bool {
                 || leaves.any(|leave| is_forced(leave) && leave.span.widened(NEWS).overlaps(span))
         }
     }
+}
+
+/// Whether several calls to the request's child have expired unhandled in the last minute.
+fn is_overloaded(history: &History, request: &Request) -> bool {
+    let recent = Span {
+        from: request.span.to.saturating_sub(Duration::from_secs(60)),
+        to: request.span.to,
+    };
+    let has_expired = |it: &&Request| {
+        let is_unanswered = !matches!(it.answer, Answer::Done | Answer::Overloaded) && it.handled_at.is_empty();
+        !it.is_cast() && is_unanswered && it.targets.contains(&request.targets[0]) && recent.overlaps(it.span)
+    };
+    history.requests.iter().filter(has_expired).count() > 1
 }
 
 /// Whether the child's mailbox may have been half full during `span`.
@@ -224,6 +241,10 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
         return true;
     }
 
+    if request.targets.iter().any(|child| awaits_tasks(history, request, *child, at)) {
+        return true;
+    }
+
     // A short callback can lie between two examined times.
     let step = Span { from: at, to: at + STEP };
     let callbacks = || request.targets.iter().flat_map(|child| history.callbacks_of(*child));
@@ -243,6 +264,18 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
         chain.pop();
         is_needed
     })
+}
+
+/// Whether the request waits for the child's tasks. A move may do so at any time, and a message only in the last seconds
+/// before the instance gives its snapshot or ends.
+fn awaits_tasks(history: &History, request: &Request, child: usize, at: Time) -> bool {
+    let soon = Span { from: at, to: at + LAST_SECONDS + STEP };
+    let ends = history
+        .instances_of(child)
+        .any(|(_, it)| it.end.is_some_and(|(end, _)| soon.contains(end)));
+    let mut callbacks = history.callbacks_of(child);
+    let freezes = callbacks.any(|(_, it)| it.occasion == Occasion::Prepare && soon.contains(it.span.from));
+    history.tasks_of(child).any(|task| task.contains(at)) && (request.verb == Verb::Command || ends || freezes)
 }
 
 /// Whether the request needs a move of the child, while the move of another child may hold the budget.
