@@ -185,7 +185,7 @@ pub use process_hub_core::steering::SteerError as SteerRefusal;
 pub mod prelude {
     pub use crate::{
         CallError, CallRefusal, Child, ChildError, ChildId, ChildRef, ChildSpec, Context, Hub, HubConfig, HubId,
-        Migration, Needs, Responder, ServeCause, SpecExt, StartCause, State, StopCause,
+        Migration, Needs, Responder, ServeCause, SpecExt, StartCause, State, StopCause, TaskKey,
     };
     #[cfg(feature = "streams")]
     pub use crate::{Publisher, Streamed, Update};

@@ -137,7 +137,8 @@ impl fmt::Debug for Attempt {
 }
 
 /// The failure of one attempt. The `?` operator converts any error into an [`ActivityError::unknown`], with its chain
-/// of causes. The constructors take a text: pass them `ChildError::from(error)` to keep the causes.
+/// of causes. The constructors take a text: pass them `ChildError::from(error)` to keep the causes. For a
+/// function that returns a `ChildError`, write `.map_err(ActivityError::unknown)?`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ActivityError {
     pub(crate) text: String,

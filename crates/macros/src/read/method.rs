@@ -120,6 +120,12 @@ pub(super) fn take_markers(function: &mut ImplItemFn) -> (Vec<(Role, Attribute)>
 impl Method {
     /// `None` for a method without a role.
     pub(super) fn read(kind: &Kind, function: &mut ImplItemFn, errors: &mut Errors) -> Option<Self> {
+        for cast in function.attrs.iter_mut().filter(|it| it.path().is_ident("cast")) {
+            let text = "the sender chooses whether it waits for the reply: mark the method `#[call]`";
+            errors.add(&*cast, text);
+            *cast = parse_quote!(#[call]);
+        }
+
         let (markers, attributes) = take_markers(function);
         let (role, options) = match markers.as_slice() {
             [] if kind.macro_kind == MacroKind::Child && function.sig.ident == "start" => {
@@ -216,7 +222,11 @@ impl Method {
 
         if let ReturnType::Type(_, reply) = &signature.output {
             if matches!(self.role, Role::Call | Role::Query) && types::is_borrowed_or_abstract(quote!(#reply)) {
-                let text = "a reply is sent to its caller: return an owned, concrete type, such as `String`";
+                let text = if kind.macro_kind == MacroKind::Child && types::is_stream(reply) {
+                    "a stream cannot be sent as it is: return `Streamed<T>`, from `ctx.stream(items)`"
+                } else {
+                    "a reply is sent to its caller: return an owned, concrete type, such as `String`"
+                };
                 return Err(Error::new_spanned(reply, text));
             }
             self.reply = kind.resolve_self(reply);

@@ -1,7 +1,7 @@
 //! The little that a macro can learn about a type from its spelling.
 
 use proc_macro2::{Group, TokenStream, TokenTree};
-use syn::{GenericArgument, PathArguments, PathSegment, Type};
+use syn::{GenericArgument, PathArguments, PathSegment, Type, TypeParamBound};
 
 /// Removes the invisible brackets around a type that has passed through `macro_rules!`.
 pub(super) fn ungrouped(ty: &Type) -> &Type {
@@ -51,6 +51,14 @@ pub(super) fn replace_self(tokens: TokenStream, kind: &TokenStream) -> TokenStre
     };
 
     tokens.into_iter().map(replace).collect()
+}
+
+/// Whether a type is `impl Stream`.
+pub(super) fn is_stream(ty: &Type) -> bool {
+    let Type::ImplTrait(abstracted) = ungrouped(ty) else { return false };
+    abstracted.bounds.iter().any(|bound| {
+        matches!(bound, TypeParamBound::Trait(it) if it.path.segments.last().is_some_and(|last| last.ident == "Stream"))
+    })
 }
 
 /// Whether a type has a reference, a lifetime other than `'static`, or `impl`.

@@ -15,7 +15,7 @@ use smol_str::SmolStr;
 use crate::child::clock::Clock;
 use crate::child::moment::Moment;
 use crate::child::resources::MissingResource;
-use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
+use crate::child::{Child, Reason, ServeCause, StartCause, StopCause};
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::beginning::Duty;
 use crate::instance::current::CurrentInstance;
@@ -312,9 +312,10 @@ impl<C: Child> Context<C> {
         self.end_with(StopCause::Done, ExitReason::Normal);
     }
 
-    /// Fails this instance after the current callback. The child is restarted unless it is temporary.
-    pub fn fail(&mut self, error: impl Into<ChildError>) {
-        let error = error.into();
+    /// Fails this instance after the current callback, with a text or an error. The child is restarted unless it is
+    /// temporary.
+    pub fn fail<Sort>(&mut self, error: impl Reason<Sort>) {
+        let error = error.into_error();
         self.end_with(StopCause::Failed(error.clone()), ExitReason::Error(error.into_text()));
     }
 

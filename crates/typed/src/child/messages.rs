@@ -4,6 +4,9 @@ use crate::child::Child;
 
 /// A message that has its own reply type, for children of the kind `C`. Send it with
 /// [`ChildRef::ask`](crate::ChildRef::ask). The macro [`messages!`](crate::messages!) implements this trait.
+#[diagnostic::on_unimplemented(
+    note = "`ask`, `tell` and `stream` are the handle's own methods: a kind's method needs another name"
+)]
 pub trait MessageFor<C: Child> {
     /// The type of the child's reply to this message.
     type Reply;

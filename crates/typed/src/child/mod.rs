@@ -410,6 +410,33 @@ impl<E: std::error::Error> From<E> for ChildError {
     }
 }
 
+/// A text, or anything that converts into a [`ChildError`]. `Sort` only keeps the implementations apart.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is no reason for a failure: pass a text, an error or a `ChildError`"
+)]
+pub trait Reason<Sort> {
+    /// The failure with this reason.
+    fn into_error(self) -> ChildError;
+}
+
+impl<E: Into<ChildError>> Reason<ChildError> for E {
+    fn into_error(self) -> ChildError {
+        self.into()
+    }
+}
+
+impl Reason<String> for &str {
+    fn into_error(self) -> ChildError {
+        ChildError::new(self)
+    }
+}
+
+impl Reason<String> for String {
+    fn into_error(self) -> ChildError {
+        ChildError::new(self)
+    }
+}
+
 /// A `ChildError` is no [`std::error::Error`], since every such error converts into it. So `?` needs this conversion.
 ///
 /// ```

@@ -362,7 +362,7 @@ impl<C: Child> LiveInstance<C> {
             if self.ctx.duty == Duty::Serving
                 && self.ctx.hub().witness().is_some_and(|witness| witness.fails_instance())
             {
-                self.ctx.fail(ChildError::new("a fault of the simulation"));
+                self.ctx.fail("a fault of the simulation");
             }
 
             let outcome = match self.ctx.take_end() {

@@ -11,7 +11,7 @@ use process_hub_core::driver::{CallKey, ChildEvent};
 use smol_str::SmolStr;
 
 use crate::child::codec::{self, Encoding};
-use crate::child::{Child, ChildError, truncated};
+use crate::child::{Child, Reason, truncated};
 use crate::instance::direct::message::{AnyCall, Call};
 use crate::instance::direct::remote::SharedShortcut;
 use crate::instance::presence::Presence;
@@ -53,9 +53,9 @@ impl<R> Responder<R> {
         self.finish(Ok(reply))
     }
 
-    /// Fails the call with `Failed` and this text. The child keeps running.
-    pub fn fail(mut self, error: impl Into<ChildError>) {
-        self.finish(Err(error.into().into_text()));
+    /// Fails the call with `Failed` and this text or error. The child keeps running.
+    pub fn fail<Sort>(mut self, error: impl Reason<Sort>) {
+        self.finish(Err(error.into_error().into_text()));
     }
 
     /// Whether nobody waits for the reply any more.

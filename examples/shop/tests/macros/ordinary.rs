@@ -113,3 +113,35 @@ fn options_set_the_mailbox_and_the_idle_time() {
     assert_eq!((Session::MAILBOX_CAPACITY, <Session as Child>::IDLE_TIMEOUT), (Some(8), Some(TIMEOUT)));
     assert_eq!((Game::MAILBOX_CAPACITY, Game::IDLE_TIMEOUT), (None, None));
 }
+
+#[derive(Default)]
+struct Door;
+
+#[process_hub::child(kind = "door")]
+impl Door {
+    #[call]
+    fn open(&self, has_key: bool) -> Result<(), String> {
+        if has_key { Ok(()) } else { Err("locked".to_owned()) }
+    }
+
+    #[call]
+    fn knock(&self, responder: Responder<Result<(), u32>>) {
+        responder.send(Err(1));
+    }
+
+    #[call]
+    fn ring(&self, responder: Responder<()>) {
+        responder.fail("nobody is in");
+    }
+}
+
+#[tokio::test]
+async fn the_node_counts_the_errors_of_methods() {
+    let (node, hub) = start(|hub| hub.child::<Door>().durable::<shop::kinds::Item>()).await;
+    let door = hub.get_or_start::<Door>("d", ()).await.unwrap().with_timeout(TIMEOUT);
+    door.open(true).await.unwrap().unwrap();
+    door.open(false).await.unwrap().unwrap_err();
+    door.knock().await.unwrap().unwrap_err();
+    assert!(door.ring().await.unwrap_err().to_string().contains("nobody is in"));
+    assert_eq!(node.stats().error_replies, 2);
+}
