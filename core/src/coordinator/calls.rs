@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use crate::children::calls::shortcut::Shortcut;
 use crate::children::calls::{Calls, Routes};
 use crate::coordinator::Hub;
-use crate::driver::{DropCause, Queued};
+use crate::driver::{CallKey, DropCause, Queued};
 use crate::id::{ChildId, RequestId};
 use crate::registry::Key;
 use crate::step::Step;
@@ -78,6 +78,23 @@ impl Hub {
     pub(crate) fn move_awaits_callback(&self, id: &ChildId) -> bool {
         let key = Key::new(id);
         self.site.move_settings(&key).hands_over || self.site.moves_cold(&key)
+    }
+
+    /// The latest time until which an instance that must move may still wait for its running work.
+    #[must_use]
+    pub(crate) fn work_deadline(&self, sequence: u64) -> Time {
+        // The snapshots of a locked hub and of a duplicate get no extra time.
+        let is_duplicate = self.migrations.source(sequence).is_some_and(|source| source.has_lost_conflict);
+        if is_duplicate || self.site.quorum().is_locked() {
+            return Time::ZERO;
+        }
+        self.migrations.end_of_work()
+    }
+
+    /// When the caller gives up on a call that was delivered to this instance.
+    #[must_use]
+    pub(crate) fn call_deadline(&self, sequence: u64, call: &CallKey) -> Option<Time> {
+        self.calls.deadline_of(sequence, call)
     }
 
     pub(crate) fn lend_shortcut<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {

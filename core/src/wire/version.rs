@@ -14,7 +14,7 @@ use core::ops::RangeInclusive;
 use smol_str::format_smolstr;
 
 use crate::config::ConfigError;
-use crate::wire::protocol::{Act, Batch, HandoverStep, HubMessage, Keeping, Message, WireFailure};
+use crate::wire::protocol::{Act, Batch, CallRef, HandoverStep, HubMessage, Keeping, Message, WireFailure};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 10;
@@ -31,6 +31,9 @@ pub(crate) const RANKS_SINCE: u16 = 10;
 
 /// The first version in which members share the children whose starts may kill a node.
 pub(crate) const SUSPECTS_SINCE: u16 = 10;
+
+/// The first version in which a call says how long its caller waits.
+const DEADLINES_SINCE: u16 = 10;
 
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
 const STATE_WAITS: &str = "its state waits: ";
@@ -130,6 +133,11 @@ impl HubMessage {
         if let Self::Handover { id, source, to, attempt, step } = self {
             let step = step.form_in(version)?;
             return Some(Self::Handover { id: id.clone(), source: *source, to: *to, attempt: *attempt, step });
+        }
+        if version < DEADLINES_SINCE
+            && let Some(call) = self.as_call().filter(|call| call.timeout.is_some())
+        {
+            return Some(CallRef { timeout: None, ..call }.into_message());
         }
 
         let (Self::Batch { batch, .. } | Self::Rumor { batch, .. }) = self else { return self.start_as_call() };

@@ -49,7 +49,7 @@ impl Session {
         let number = self.status.last;
         let insert = async move { store.insert(id, number, text).await };
         ctx.spawn(insert, move |_, stored, _| match stored {
-            Ok(_) => reply.send(number),
+            Ok(_) => _ = reply.send(number),
             Err(error) => reply.fail(error),
         });
     }
@@ -64,7 +64,7 @@ impl Session {
         };
 
         ctx.spawn(post, |_, posted: Result<u32, ChildError>, _| match posted {
-            Ok(number) => reply.send(number),
+            Ok(number) => _ = reply.send(number),
             Err(error) => reply.fail(error),
         });
     }
@@ -76,8 +76,6 @@ impl Session {
 
 impl Child for Session {
     const KIND: &'static str = "session";
-    // A move fails the deferred replies that outlast this. The database may be slow, so wait as long as callers do.
-    const REPLY_GRACE: Duration = Duration::from_secs(5);
     type Args = ();
     type Message = Request;
     type Reply = Response;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use process_hub_core::__private::HubExt;
 use process_hub_core::Hub;
 use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::ChildId;
@@ -46,11 +47,16 @@ impl World {
             .end_hangs(context!(self), self.hosts[host].starts_fail);
     }
 
-    /// Lets the instances that are up on `host` defer their moves for up to `limit`. Zero ends their deferrals.
+    /// Lets the instances that are up on `host` defer their moves for up to `limit`, or every other one for its
+    /// running work. Zero ends their deferrals.
     pub(super) fn defer_moves(&mut self, host: HostId, limit: Duration) {
         for sequence in self.hosts[host].children.defer_moves(!limit.is_zero()) {
             self.count("child_defers_move");
-            self.defer_arrival(host, Arrival::DeferMove { sequence, limit });
+            if sequence % 2 == 0 {
+                self.send_child_event(host, sequence, ChildEvent::Working { has_work: !limit.is_zero() });
+            } else {
+                self.defer_arrival(host, Arrival::DeferMove { sequence, limit });
+            }
         }
     }
 
@@ -113,6 +119,7 @@ impl World {
 
                 self.check_room(host, sequence);
                 if let Some(event) = reply {
+                    let event = self.unless_expired(host, sequence, event);
                     self.send_child_event(host, sequence, event);
                 }
                 self.begin_next_message(host, sequence);
@@ -137,6 +144,18 @@ impl World {
     }
 
     /// Delivers a child event to its node, sometimes only after the node has made other decisions.
+    /// Holds a reply back if its caller has given up, as a closed responder does.
+    fn unless_expired(&self, host: HostId, sequence: u64, event: ChildEvent) -> ChildEvent {
+        let ChildEvent::Replied { call, .. } = &event else { return event };
+        let hub = self.hosts[host].node.hub(self.hub_id());
+        match hub.and_then(|hub| hub.call_deadline(sequence, call)) {
+            Some(deadline) if deadline < self.hosts[host].clock.at(self.now) => {
+                ChildEvent::Expired { call: call.clone() }
+            }
+            _ => event,
+        }
+    }
+
     pub(super) fn send_child_event(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let rate = if self.healed { 0 } else { self.child_faults.event_delayed };
         let fault = self.dice.roll_for(QuirkKind::ToldLate, rate, Occasion::ChildEvent, host, "");

@@ -37,6 +37,8 @@ pub(crate) struct LocalInstance {
     pub(crate) awaits_backoff: bool,
     /// The instance has served, and no longer does.
     pub(crate) has_ceased_to_serve: bool,
+    /// The instance has background work that a move would cut off.
+    pub(crate) has_work: bool,
 }
 
 impl LocalInstance {
@@ -47,6 +49,7 @@ impl LocalInstance {
             is_kept_state: false,
             awaits_backoff: false,
             has_ceased_to_serve: false,
+            has_work: false,
         }
     }
 
@@ -167,6 +170,16 @@ impl Supervisor {
     /// Records that an instance is up.
     pub(crate) fn note_instance_up(&mut self, sequence: u64) {
         self.starting.remove(&sequence);
+    }
+
+    pub(crate) fn note_work(&mut self, sequence: u64, has_work: bool) {
+        if let Some(local) = self.instances.get_mut(&sequence) {
+            local.has_work = has_work;
+        }
+    }
+
+    pub(crate) fn has_work(&self, sequence: u64) -> bool {
+        self.get(sequence).is_some_and(|local| local.has_work)
     }
 
     pub(crate) fn is_starting(&self, sequence: u64) -> bool {

@@ -145,9 +145,12 @@ fn child(event: &ChildEvent) -> String {
         ChildEvent::Exited { reason: ExitReason::Error(error) } => format!("fails: {error}"),
         ChildEvent::Replied { call, reply: Ok(_) } => format!("answers a call from {}", call.caller.node),
         ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
-        ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
+        ChildEvent::Refused { .. } => "rejects a call, because it is overloaded".to_owned(),
+        ChildEvent::Expired { .. } => "drops a call whose caller has gone".to_owned(),
         ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
         ChildEvent::Changed => "is changed by a caller".to_owned(),
+        ChildEvent::Working { has_work: true } => "has running work".to_owned(),
+        ChildEvent::Working { has_work: false } => "has finished its work".to_owned(),
         ChildEvent::Idle => "is idle".to_owned(),
         ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
         ChildEvent::State { state: Ok(state), .. } => {

@@ -7,7 +7,7 @@ use std::task::{self, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use process_hub_core::Time;
-use process_hub_core::driver::ExitReason;
+use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Restart, Role};
 use smol_str::SmolStr;
@@ -15,11 +15,12 @@ use smol_str::SmolStr;
 use crate::child::clock::Clock;
 use crate::child::moment::Moment;
 use crate::child::resources::MissingResource;
-use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
+use crate::child::{Child, Reason, ServeCause, StartCause, StopCause};
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::beginning::Duty;
 use crate::instance::current::CurrentInstance;
 use crate::instance::mailbox::Mailbox;
+use crate::instance::presence::NO_DEADLINE;
 use crate::instance::progress::OpenTask;
 use crate::instance::reply::{DeferredReplies, Responder};
 use crate::instance::timers::{MIN_PERIOD, TimerKey, Timers};
@@ -37,7 +38,7 @@ use crate::shared::{Hub, Report};
 /// | [repeat work](#named-timers) | [`set_interval`](Self::set_interval), which follows a move | [`run_every`](Self::run_every), if each instance has its own period |
 /// | [do slow work](#tasks) | [`spawn`](Self::spawn) | [`spawn_message`](Self::spawn_message) if handling the result must `await`, [`spawn_cancellable`](Self::spawn_cancellable) to cancel the task, and [`self_sender`](Self::self_sender) for many results |
 /// | [read a connection](#connections) | [`attach_stream`](Self::attach_stream) | [`attach_messages`](Self::attach_messages) if handling an item must `await`, and [`attach_task`](Self::attach_task) for a loop of your own |
-/// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, and [`stream`](#method.stream) for a reply of many items |
+/// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, [`caller_time_left`](Self::caller_time_left) for the caller's timeout, and [`stream`](#method.stream) for a reply of many items |
 /// | [learn of another child's end](#watches) | [`watch`](Self::watch), which passes over moves | [`monitor`](Self::monitor) for one instance |
 /// | [share events](#publishing) | [`publish`](#method.publish), [`subscribe`](#method.subscribe) | |
 /// | [end](#ending) | [`stop`](Self::stop) | [`fail`](Self::fail) after an error |
@@ -53,6 +54,8 @@ pub struct Context<C: Child> {
     /// The cause for the next [`Child::begin_serving`]; `None` while the instance serves.
     pub(crate) next_serve_cause: Option<ServeCause>,
     pub(crate) duty: Duty,
+    /// The deadline of the call that is being handled, and otherwise zero.
+    pub(crate) call_deadline: Time,
     end: Option<Box<StopCause>>,
     // Boxed, because most children have no timers, tasks or deferred replies.
     pub(crate) background: Option<Box<Background<C>>>,
@@ -78,6 +81,7 @@ impl<C: Child> Context<C> {
             cause,
             next_serve_cause: Some(ServeCause::Started),
             duty: Duty::Serving,
+            call_deadline: Time::ZERO,
             end: None,
             background: None,
         }
@@ -225,9 +229,11 @@ impl<C: Child> Context<C> {
     /// Results arrive in the order in which their tasks finish.
     ///
     /// The task is dropped when the instance ends, before the hub learns that the instance has ended. A panic in the
-    /// task fails the instance. The task also runs in a standby. A handover waits up to [`Child::REPLY_GRACE`] for the
-    /// result, and the node reports a task that a move cuts off. For a connection or an endless loop, use
-    /// [`Context::attach_stream`] or [`Context::attach_task`].
+    /// task fails the instance. The task also runs in a standby.
+    ///
+    /// The task keeps the child from being idle, and a move waits for it: about 30 s at most, and in a leave half of the
+    /// timeout. The node reports a task that a move then cuts off, and a leave fails for it. So for a connection or an
+    /// endless loop, use [`Context::attach_stream`] or [`Context::attach_task`].
     #[cfg_attr(not(doctest), doc = include_str!("../examples/spawn.md"))]
     pub fn spawn<T: Send + 'static>(
         &mut self,
@@ -243,6 +249,13 @@ impl<C: Child> Context<C> {
     /// [`Context::spawn`] for a task whose result is a message for [`Child::handle`]. The message is not encoded.
     pub fn spawn_message(&mut self, work: impl Future<Output = C::Message> + Send + 'static) {
         self.spawn_event(async { Event::Message(work.await) });
+    }
+
+    /// How many tasks this instance has spawned, and has not had the result of. Attached and cancelled tasks do not
+    /// count. Use this to limit the tasks: a count in a field would move with the state, but the tasks do not.
+    #[must_use]
+    pub fn task_count(&self) -> usize {
+        self.mailbox.open_tasks.count() as usize
     }
 
     fn spawn_event(&mut self, work: impl Future<Output = Event<C>> + Send + 'static) {
@@ -272,13 +285,22 @@ impl<C: Child> Context<C> {
     /// Takes over the reply to the call that [`Child::handle`] is handling: the value that `handle` returns is dropped,
     /// and the caller waits for the responder while the child handles other messages. See also [`Child::REPLY_GRACE`].
     ///
-    /// Outside a call the responder does nothing. If this is called twice for one call, only the second responder
+    /// Outside a call the responder is closed. If this is called twice for one call, only the second responder
     /// replies.
     pub fn reply_later(&mut self) -> Responder<C::Reply> {
         let deferred = &mut self.background.get_or_insert_default().deferred;
         deferred
             .get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.sequence)))
-            .responder()
+            .responder(self.call_deadline)
+    }
+
+    /// How much longer the caller of the message that [`Child::handle`] is handling will wait. Use it as the timeout of
+    /// the calls and queries that the reply needs. `None` for a cast, in any other callback, and for a call from a node of
+    /// protocol 9.
+    #[must_use]
+    pub fn caller_time_left(&self) -> Option<Duration> {
+        let has_deadline = self.call_deadline != Time::ZERO && self.call_deadline != NO_DEADLINE;
+        has_deadline.then(|| self.call_deadline.since(self.node_time()))
     }
 }
 
@@ -290,9 +312,10 @@ impl<C: Child> Context<C> {
         self.end_with(StopCause::Done, ExitReason::Normal);
     }
 
-    /// Fails this instance after the current callback. The child is restarted unless it is temporary.
-    pub fn fail(&mut self, error: impl Into<ChildError>) {
-        let error = error.into();
+    /// Fails this instance after the current callback, with a text or an error. The child is restarted unless it is
+    /// temporary.
+    pub fn fail<Sort>(&mut self, error: impl Reason<Sort>) {
+        let error = error.into_error();
         self.end_with(StopCause::Failed(error.clone()), ExitReason::Error(error.into_text()));
     }
 
@@ -368,8 +391,16 @@ impl<C: Child> Context<C> {
         self.token = token;
     }
 
-    /// Reports the result of [`Child::defer_move`] to the driver, if it has changed.
+    /// Reports the result of [`Child::defer_move`] to the driver, if it has changed. Likewise reports whether the instance
+    /// has running work.
     pub(crate) fn report_move_deferral(&mut self, child: &C) {
+        let has_work = self.has_work();
+        if let Some(background) = &mut self.background
+            && std::mem::replace(&mut background.has_reported_work, has_work) != has_work
+        {
+            self.hub.shared().report(self.sequence, ChildEvent::Working { has_work });
+        }
+
         let limit = child.defer_move();
         let deferral = match limit {
             Some(_) => Some(self.background.get_or_insert_default().deferral.get_or_insert_default()),

@@ -4,6 +4,9 @@ use crate::child::Child;
 
 /// A message that has its own reply type, for children of the kind `C`. Send it with
 /// [`ChildRef::ask`](crate::ChildRef::ask). The macro [`messages!`](crate::messages!) implements this trait.
+#[diagnostic::on_unimplemented(
+    note = "`ask`, `tell` and `stream` are the handle's own methods: a kind's method needs another name"
+)]
 pub trait MessageFor<C: Child> {
     /// The type of the child's reply to this message.
     type Reply;
@@ -43,7 +46,9 @@ pub trait MessageFor<C: Child> {
 /// impl Topic {
 ///     async fn publish(&mut self, Publish(text): Publish, _: &mut Context<Self>) -> usize {
 ///         let readers = self.0.len();
-///         self.0.drain(..).for_each(|reader| reader.send(text.clone()));
+///         for reader in self.0.drain(..) {
+///             reader.send(text.clone());
+///         }
 ///         readers
 ///     }
 ///

@@ -28,12 +28,12 @@
 //! | | | `Freeze` | frozen |
 //! | serving | handles messages, timers and the results of tasks | `Freeze` | frozen |
 //! | | | the child's own wish to end | stopping |
-//! | frozen | awaits deferred replies and tasks, runs `prepare_handover`, and reports `State` | `Begin` | beginning |
+//! | frozen | awaits running work and deferred replies, runs `prepare_handover`, and reports `State` | `Begin` | beginning |
 //! | stopping | runs `stop` | the callback's return | ended |
 //! | ended | drops the child, awaits its spawned tasks, and reports `Exited` or `StartFailed` | | |
 //!
 //! `Begin`, `Serve`, `Freeze` and `Stop` are commands ([`NextAction`]). `Stop` leads from every state after starting to
-//! stopping. A panic or a kill ends the instance without `stop`.
+//! stopping, in a move after the same [`grace`]. A panic or a kill ends the instance without `stop`.
 //!
 //! The loop kills an instance shortly before its stop deadline. A callback that blocks its thread survives the kill, so
 //! at the deadline the loop reports the end itself, unless the hub has chosen [`OnBlocked::Wait`](crate::OnBlocked).
@@ -47,6 +47,7 @@
 //! | `State` with an empty `queued` | replaces the event with one that has the messages | `State` with the messages |
 //! | its end | removes the instance | `Unhandled`, and then the end |
 
+mod admission;
 pub(crate) mod awake;
 pub(crate) mod background;
 pub(crate) mod beginning;
@@ -54,10 +55,13 @@ pub(crate) mod belongings;
 pub(crate) mod current;
 pub(crate) mod deferral;
 pub(crate) mod direct;
+mod grace;
 mod handover;
 mod idle;
 pub(crate) mod mailbox;
+pub(crate) mod overload;
 pub(crate) mod own_casts;
+pub(crate) mod presence;
 pub(crate) mod progress;
 pub(crate) mod reply;
 mod serving;
@@ -76,19 +80,21 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{self, Poll};
 
-use process_hub_core::driver::{ChildEvent, DropCause, ExitReason};
+use process_hub_core::Time;
+use process_hub_core::driver::{ChildEvent, ExitReason, StopReason};
 use process_hub_core::id::{ChildId, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use smol_str::SmolStr;
 
-use crate::child::codec::{self, CodecError, Encoding};
+use crate::child::codec;
 use crate::child::context::Context;
 use crate::child::unread;
 use crate::child::{Child, ChildError, StartCause, StopCause, truncated};
 use crate::instance::background::Event;
 use crate::instance::beginning::Duty;
-use crate::instance::direct::message::{Call, Cast};
-use crate::instance::mailbox::{Envelope, Freeze, Mailbox, MailboxEntry, NextAction};
+use crate::instance::grace::AfterGrace;
+use crate::instance::mailbox::{Freeze, Mailbox, NextAction};
+use crate::instance::overload::Overload;
 use crate::instance::reply::Caller;
 use crate::observe::spans::Callback;
 use crate::runtime::wait::yield_now;
@@ -190,6 +196,7 @@ struct LiveInstance<C: Child> {
     running: Option<Callback>,
     // The hub's change round in which the instance has last reported a change.
     reported_round: u16,
+    overload: Overload,
 }
 
 /// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
@@ -343,6 +350,7 @@ impl<C: Child> LiveInstance<C> {
             should_park: false,
             running: None,
             reported_round: 0,
+            overload: Overload::default(),
         }
     }
 
@@ -359,7 +367,7 @@ impl<C: Child> LiveInstance<C> {
             if self.ctx.duty == Duty::Serving
                 && self.ctx.hub().witness().is_some_and(|witness| witness.fails_instance())
             {
-                self.ctx.fail(ChildError::new("a fault of the simulation"));
+                self.ctx.fail("a fault of the simulation");
             }
 
             let outcome = match self.ctx.take_end() {
@@ -400,7 +408,7 @@ impl<C: Child> LiveInstance<C> {
 
     /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping. After that,
     /// messages alternate with the child's own events (timers and task results). Unless the instance serves, neither
-    /// messages nor events are handled, except that events still run during the grace of a handover.
+    /// messages nor events are handled, except that events still run during the grace of a move.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self { ctx, mailbox, last_was_message, callbacks_since_yield, should_park, .. } = self;
         let is_serving = ctx.duty == Duty::Serving && !mailbox.is_held();
@@ -421,22 +429,24 @@ impl<C: Child> LiveInstance<C> {
             }
         }
 
-        if let Poll::Ready(next) = mailbox.poll_next(is_serving, cx) {
+        if !is_serving && matches!(ctx.grace(), Some(AfterGrace::Stop(_))) {
+            // The stop has overtaken any other command.
+            if mailbox.poll_killed(cx).is_ready() {
+                return Poll::Ready(Todo::Inbox(NextAction::Killed));
+            }
+        } else if let Poll::Ready(next) = mailbox.poll_next(is_serving, cx) {
             return Poll::Ready(Todo::Inbox(next));
         }
 
-        if let Some(background) = &mut ctx.background {
-            if let Some(freeze) = background.due_handover(&mailbox.open_tasks, cx) {
-                return Poll::Ready(Todo::Prepare(freeze));
-            }
-
-            // A deferred reply may depend on any event. Without one, the grace begins no new work.
-            let is_in_grace = background.handover.is_some();
-            let owes_replies = || background.deferred.as_ref().is_some_and(|deferred| deferred.owes_replies());
-            let polled = if is_serving || is_in_grace && owes_replies() {
+        if ctx.background.is_some() {
+            let polled = if is_serving {
                 ctx.poll_event(cx)
-            } else if is_in_grace {
-                background.poll_task_result(cx)
+            } else if ctx.grace().is_some() {
+                match ctx.take_ended_grace(cx) {
+                    Some(AfterGrace::Snapshot(freeze)) => return Poll::Ready(Todo::Prepare(freeze)),
+                    Some(AfterGrace::Stop(why)) => return Poll::Ready(Todo::Stop(why)),
+                    None => ctx.poll_event_in_grace(cx),
+                }
             } else {
                 Poll::Pending
             };
@@ -451,7 +461,7 @@ impl<C: Child> LiveInstance<C> {
 
     /// Returns the future that carries out `todo`.
     fn callback(&mut self, todo: Todo<C>) -> Pin<Box<dyn Future<Output = Outcome> + Send + '_>> {
-        let Self { child, ctx, mailbox, reported_round, .. } = self;
+        let Self { child, ctx, mailbox, reported_round, overload, .. } = self;
         match todo {
             Todo::Background(Event::Message(message)) => Box::pin(handle_message(child, ctx, mailbox, message, None)),
             Todo::Background(Event::Run(run)) => {
@@ -463,7 +473,7 @@ impl<C: Child> LiveInstance<C> {
             Todo::Background(Event::Panicked(text)) => {
                 Box::pin(ready(outcome(ctx, Some(Interruption::Panicked(text)))))
             }
-            Todo::Inbox(NextAction::Message(entry)) => match unpack_message(ctx, entry) {
+            Todo::Inbox(NextAction::Message(entry)) => match admission::admit(ctx, overload, entry) {
                 Some((message, caller)) => {
                     let is_own = mailbox.own_casts.is_own(caller.is_none());
                     let round = ctx.hub().shared().change_round.load(Ordering::Relaxed);
@@ -489,7 +499,7 @@ impl<C: Child> LiveInstance<C> {
                 ctx.duty = Duty::Frozen;
                 // A child that has failed to resume gets another try, since only its value has the state.
                 ctx.take_failure();
-                match handover::begin_grace(ctx, freeze) {
+                match ctx.begin_grace_of_snapshot(freeze) {
                     Some(freeze) => Box::pin(handover::prepare(child, ctx, mailbox, freeze)),
                     None => Box::pin(ready(Outcome::Done)),
                 }
@@ -500,7 +510,7 @@ impl<C: Child> LiveInstance<C> {
                 ctx.duty = Duty::Beginning;
                 ctx.set_token(token);
                 if let Some(background) = &mut ctx.background {
-                    background.handover = None;
+                    background.grace = None;
                 }
                 Box::pin(beginning::begin_serving(child, ctx, mailbox))
             }
@@ -509,7 +519,12 @@ impl<C: Child> LiveInstance<C> {
                 Box::pin(ready(Outcome::Done))
             }
             Todo::Inbox(NextAction::Release) => Box::pin(ready(Outcome::Done)),
-            Todo::Inbox(NextAction::Stop(why)) => {
+            Todo::Inbox(NextAction::CutWork) => {
+                ctx.cut_wait_for_work();
+                Box::pin(ready(Outcome::Done))
+            }
+            Todo::Inbox(NextAction::Stop(why)) if ctx.begin_grace_of_stop(why) => Box::pin(ready(Outcome::Done)),
+            Todo::Inbox(NextAction::Stop(why)) | Todo::Stop(why) => {
                 let cause = ctx.take_failure().unwrap_or(StopCause::Told(why));
                 Box::pin(stop(child, ctx, mailbox, cause))
             }
@@ -521,6 +536,10 @@ impl<C: Child> LiveInstance<C> {
 /// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
     belongings::report_left_behind(ctx, mailbox, &cause);
+    if matches!(cause, StopCause::Told(StopReason::Moved | StopReason::Leaving)) {
+        mailbox.note_moved();
+    }
+
     let reason = match &cause {
         StopCause::Told(_) => ExitReason::Shutdown,
         StopCause::Done => ExitReason::Normal,
@@ -562,33 +581,10 @@ fn outcome<C: Child>(ctx: &Context<C>, interruption: Option<Interruption>) -> Ou
 enum Todo<C: Child> {
     Inbox(NextAction),
     Background(Event<C>),
+    /// The grace before this snapshot is over.
     Prepare(Freeze),
-}
-
-/// Extracts the message and its caller, if any, from a mailbox entry. Returns `None` if there is nothing to handle.
-fn unpack_message<C: Child>(ctx: &Context<C>, entry: MailboxEntry) -> Option<(C::Message, Option<Caller<C>>)> {
-    // The downcasts cannot fail: the child's type was checked when the sender looked up this mailbox.
-    match entry {
-        MailboxEntry::Call(call, _) => {
-            let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
-            Some((call.take()?, Some(Caller::Direct(call))))
-        }
-        MailboxEntry::Cast(cast, _) => {
-            let cast = (cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?;
-            Some((cast.0, None))
-        }
-        MailboxEntry::Encoded(envelope) => match codec::decode_message::<C>(&envelope.payload) {
-            Ok(decoded) => {
-                let message = unread::take(ctx, decoded, "a message");
-                let Envelope { payload, call, shortcut, .. } = envelope;
-                Some((message, call.map(|call| Caller::Encoded(call, Encoding::of(&payload), shortcut))))
-            }
-            Err(error) => {
-                reject_undecodable(ctx, envelope, &error);
-                None
-            }
-        },
-    }
+    /// The grace before this stop is over.
+    Stop(StopReason),
 }
 
 /// Handles a message, and answers its caller unless the child replies later.
@@ -609,6 +605,7 @@ async fn handle_message<C: Child>(
     let mut reply = None;
     let handle = async {
         reply = Some(child.handle(message, ctx).await);
+        ctx.call_deadline = Time::ZERO;
         // Report the result of `Child::defer_move` to the driver before replying. A caller that receives a reply such
         // as "the job has begun" can then be sure that the child's move to another node is already deferred.
         ctx.report_move_deferral(child);
@@ -648,18 +645,6 @@ async fn handle_message<C: Child>(
     }
 
     outcome
-}
-
-/// Replies with an error to a call whose message cannot be decoded as `C::Message`, or counts such a cast.
-fn reject_undecodable<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
-    if let Some(call) = envelope.call {
-        let reply = Err(crate::CallRefusal::undecodable_reason(ctx.id(), C::KIND, &error.to_string()));
-        report(ctx, ChildEvent::Replied { call, reply });
-    } else {
-        ctx.hub()
-            .shared()
-            .report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Encoding, 1));
-    }
 }
 
 /// Runs a callback. Ends early if it panics, and stops polling it once the instance is killed. Call the callback inside

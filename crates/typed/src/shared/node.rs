@@ -1,15 +1,17 @@
 //! The state of a node that handles, hubs, links and the driver share.
 
 use std::fmt;
+use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
-use process_hub_core::id::{Addr, Boot, Member};
+use process_hub_core::id::{Addr, Boot, Member, NodeId};
 use process_hub_core::status::MemberInfo;
 use process_hub_core::{Time, links};
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
+use crate::instance::presence::PeerWatch;
 use crate::links::ReadBudget;
 use crate::links::keepalive::StallGuard;
 use crate::links::urgent::UrgentMembers;
@@ -78,6 +80,21 @@ impl NodeShared {
     /// `member` listens.
     pub(crate) fn is_name_taken(&self, member: &Member, addr: &Addr) -> bool {
         links::holder(&self.members.borrow(), member, addr).is_some()
+    }
+
+    /// Completes when the present incarnation of another node is lost.
+    pub(crate) fn loss_of(&self, node: &NodeId) -> impl Future<Output = ()> + Send + use<> {
+        let known = self.members.borrow().iter().find(|info| info.member.node == *node).cloned();
+        let peer = known.and_then(|info| self.watch_peer(&info.member));
+        async move {
+            let Some(peer) = peer else { return pending().await };
+            peer.lost().await;
+        }
+    }
+
+    /// `None` if `member` is this node.
+    pub(crate) fn watch_peer(&self, member: &Member) -> Option<PeerWatch> {
+        (member.node != self.member.node).then(|| PeerWatch::new(self.members.subscribe(), member.clone()))
     }
 }
 

@@ -123,7 +123,7 @@ impl DriverlessHub {
     pub(crate) async fn event(&mut self) -> ChildEvent {
         loop {
             match self.reports.recv().await.unwrap().report {
-                Report::Event(ChildEvent::ServingBegun { result: Ok(()) }) => {}
+                Report::Event(ChildEvent::ServingBegun { result: Ok(()) } | ChildEvent::Working { .. }) => {}
                 Report::Event(event) => return event,
                 other => panic!("{other:?}"),
             }
@@ -135,7 +135,7 @@ impl DriverlessHub {
         let call = Some(process_hub_core::driver::CallKey { caller: member("n1", 1), number });
         let payload = crate::child::codec::encode_state(message, crate::Encoding::default()).unwrap();
         mailbox
-            .push(Envelope { payload, call, trace: None, shortcut: None }, 100)
+            .push(Envelope { payload, call, window: None, trace: None, shortcut: None }, 100)
             .unwrap()
             .into_iter()
             .for_each(Waker::wake);

@@ -1,11 +1,12 @@
 //! Takes the driver's place for the instances of one child.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+use process_hub_core::__private::host::work;
 use process_hub_core::Time;
 use process_hub_core::driver::{Belongings, CallKey, ChildEvent, ExitReason, StateUse, StopReason};
 use tokio::sync::{mpsc, oneshot};
@@ -14,6 +15,7 @@ use super::executor::Executor;
 use super::{FakeChildren, node_without_driver, or_panic, token};
 use crate::child::codec;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
+use crate::instance::overload::CallWindow;
 use crate::instance::{Job, run_observed};
 use crate::shared::{ChildReport, Command, Report};
 use crate::{
@@ -56,8 +58,12 @@ struct Host {
     /// The belongings of the last snapshot.
     belongings: Option<Box<Belongings>>,
     exits: BTreeMap<u64, ExitReason>,
+    /// The instances with running work.
+    working: BTreeSet<u64>,
     /// Numbers the instances and their tokens.
     count: u64,
+    /// Numbers the calls.
+    calls: u64,
 }
 
 impl<C: Child> TestChild<C> {
@@ -108,7 +114,9 @@ impl<C: Child> TestChild<C> {
             answer: None,
             belongings: None,
             exits: BTreeMap::new(),
+            working: BTreeSet::new(),
             count: 0,
+            calls: 0,
         };
 
         Ok(Self {
@@ -122,18 +130,33 @@ impl<C: Child> TestChild<C> {
     /// Sends a message, and returns the reply. Panics if the call fails.
     #[track_caller]
     pub fn call(&mut self, message: C::Message) -> C::Reply {
-        self.deliver(&message, Some(CallKey { caller: self.host.hub.member().clone(), number: 0 }));
-        let reply = self.host.wait(self.instance.sequence, |answer| match answer? {
+        let reply = self.call_within(TIMEOUT, message);
+        or_panic("the call has failed", reply.ok_or_else(|| self.host.silence()))
+    }
+
+    /// Like [`TestChild::call`], for a caller that gives up after `timeout` and then gets `None`. The child sees that
+    /// deadline in [`Context::caller_time_left`], and its [`Responder`](crate::Responder) closes.
+    #[track_caller]
+    pub fn call_within(&mut self, timeout: Duration, message: C::Message) -> Option<C::Reply> {
+        // A late reply to an earlier call is not this call's.
+        self.host.calls += 1;
+        self.host.answer = None;
+        let call = CallKey { caller: self.host.hub.member().clone(), number: self.host.calls };
+        let since = self.host.executor.now();
+        let deadline = since + timeout;
+        self.deliver(&message, Some(call), Some(CallWindow { since, deadline }));
+
+        let reply = self.host.wait_until(deadline, self.instance.sequence, |answer| match answer? {
             ChildEvent::Replied { reply, .. } => Some(reply.map_err(ChildError::new)),
             _ => None,
-        });
-        or_panic("the reply cannot be read", codec::decode(&or_panic("the call has failed", reply)))
+        })?;
+        Some(or_panic("the reply cannot be read", codec::decode(&or_panic("the call has failed", reply))))
     }
 
     /// Sends a message without waiting for a reply.
     #[track_caller]
     pub fn cast(&mut self, message: C::Message) {
-        self.deliver(&message, None);
+        self.deliver(&message, None, None);
         self.host.settle();
     }
 
@@ -162,7 +185,8 @@ impl<C: Child> TestChild<C> {
         }
     }
 
-    /// Moves the child to a new instance, as a hot swap with handover does.
+    /// Moves the child to a new instance, as a hot swap with handover does. The move waits for the child's tasks as
+    /// it does on a node.
     ///
     /// # Errors
     /// When the successor's start or a callback of the handover fails. The old instance then goes on.
@@ -213,7 +237,7 @@ impl<C: Child> TestChild<C> {
         if moved.is_ok() {
             std::mem::swap(&mut self.instance, &mut other);
             for queued in other.mailbox.drain(|| ()) {
-                self.push(queued.payload, queued.call);
+                self.push(queued.payload, queued.call, None);
             }
         }
 
@@ -247,18 +271,18 @@ impl<C: Child> TestChild<C> {
     }
 
     #[track_caller]
-    fn deliver(&mut self, message: &C::Message, call: Option<CallKey>) {
+    fn deliver(&mut self, message: &C::Message, call: Option<CallKey>, window: Option<CallWindow>) {
         self.host.settle();
         assert_eq!(self.exit_reason(), None, "the instance has ended, and takes no message");
-        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call);
+        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call, window);
     }
 
     #[track_caller]
-    fn push(&self, payload: bytes::Bytes, call: Option<CallKey>) {
+    fn push(&self, payload: bytes::Bytes, call: Option<CallKey>, window: Option<CallWindow>) {
         let pushed = self
             .instance
             .mailbox
-            .push(Envelope { payload, call, trace: None, shortcut: None }, usize::MAX);
+            .push(Envelope { payload, call, window, trace: None, shortcut: None }, usize::MAX);
         assert!(pushed.is_ok(), "the mailbox is full: let the child work with `advance`");
         pushed.into_iter().flatten().for_each(Waker::wake);
     }
@@ -266,10 +290,16 @@ impl<C: Child> TestChild<C> {
     #[track_caller]
     fn snapshot(&mut self) -> Result<State, ChildError> {
         self.host.settle();
+        let serves_until = work::last_seconds_before(self.host.executor.now() + work::LONGEST_WAIT);
+        while self.host.working.contains(&self.instance.sequence) && self.host.executor.wake_next(serves_until) {
+            self.host.settle();
+        }
+
         self.host.belongings = None;
+        let until = self.host.deadline();
         self.instance
             .mailbox
-            .freeze(Freeze { attempt: 0, until: self.host.deadline(), ..Freeze::default() });
+            .freeze(Freeze { until, work_by: until, ..Freeze::default() });
         self.host.wait(self.instance.sequence, |answer| match answer? {
             ChildEvent::State { state, .. } => Some(state.map(State::received).map_err(ChildError::new)),
             _ => None,
@@ -332,7 +362,10 @@ impl Host {
             match report {
                 Report::Event(ChildEvent::Exited { reason }) => drop(self.exits.insert(sequence, reason)),
                 Report::Event(ChildEvent::Belongings { belongings, .. }) => self.belongings = Some(belongings),
-                Report::Event(ChildEvent::Idle) => {}
+                Report::Event(ChildEvent::Working { has_work: true }) => _ = self.working.insert(sequence),
+                Report::Event(ChildEvent::Working { has_work: false }) => _ = self.working.remove(&sequence),
+                Report::Event(ChildEvent::Idle | ChildEvent::Expired { .. }) => {}
+                Report::Event(ChildEvent::Replied { call, .. }) if call.number != self.calls => {}
                 Report::Event(event) => self.answer = Some(event),
                 _ => {}
             }
@@ -344,24 +377,39 @@ impl Host {
     fn wait<T>(
         &mut self,
         sequence: u64,
-        mut found: impl FnMut(Option<ChildEvent>) -> Option<Result<T, ChildError>>,
+        found: impl FnMut(Option<ChildEvent>) -> Option<Result<T, ChildError>>,
     ) -> Result<T, ChildError> {
-        let deadline = self.deadline();
+        let result = self.wait_until(self.deadline(), sequence, found);
+        or_panic("the wait has failed", result.ok_or_else(|| self.silence()))
+    }
+
+    /// Like [`Host::wait`], but returns `None` at the deadline.
+    #[track_caller]
+    fn wait_until<T>(
+        &mut self,
+        deadline: Time,
+        sequence: u64,
+        mut found: impl FnMut(Option<ChildEvent>) -> Option<Result<T, ChildError>>,
+    ) -> Option<Result<T, ChildError>> {
         loop {
             self.settle();
             if let Some(result) = found(self.answer.take()) {
-                return result;
+                return Some(result);
             }
             if let Some(reason) = self.exits.get(&sequence) {
-                return Err(ChildError::new(format!("the instance has ended: {reason:?}")));
+                return Some(Err(ChildError::new(format!("the instance has ended: {reason:?}"))));
             }
-
-            assert!(
-                self.executor.wake_next(deadline),
-                "`{}` has not answered in {TIMEOUT:?} of virtual time: use a plain `#[test]`, and a resource in place of real I/O",
-                self.spec.id
-            );
+            if !self.executor.wake_next(deadline) {
+                return None;
+            }
         }
+    }
+
+    fn silence(&self) -> String {
+        format!(
+            "`{}` has not answered in {TIMEOUT:?} of virtual time: use a plain `#[test]`, and a resource in place of real I/O",
+            self.spec.id
+        )
     }
 }
 
