@@ -4,7 +4,6 @@
 //! frame, so a length that runs past the frame's end fails before any allocation.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
@@ -162,7 +161,7 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
         }
 
         fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Metadata, A::Error> {
-            let mut map = BTreeMap::new();
+            let mut map = Metadata::new();
             let mut size = 0_usize;
             while let Some((key, value)) = entries.next_entry::<SmolStr, MetaValue>()? {
                 let (MetaValue::Text(text) | MetaValue::Json(text)) = &value;
@@ -175,7 +174,7 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
                 }
             }
 
-            Ok(if map.is_empty() { Metadata::new() } else { map.into_iter().collect() })
+            Ok(map)
         }
     }
 

@@ -1,7 +1,6 @@
 //! Child specs, with their metadata, labels and restart rules.
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -10,6 +9,7 @@ use smol_str::SmolStr;
 use crate::api::bounded;
 use crate::config::limits;
 use crate::id::{ChildId, Kind};
+use crate::util::compact::CompactMap;
 
 /// The restart rule for a child whose instance exits on its own.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -39,8 +39,7 @@ pub enum MetaValue {
 ///
 /// Empty metadata takes one machine word.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(clippy::box_collection, reason = "one word where there is none")]
-pub struct Metadata(Option<Box<BTreeMap<SmolStr, MetaValue>>>);
+pub struct Metadata(Option<Box<CompactMap<SmolStr, MetaValue>>>);
 
 impl Metadata {
     /// Creates empty metadata.
@@ -99,17 +98,17 @@ impl Metadata {
 
 impl FromIterator<(SmolStr, MetaValue)> for Metadata {
     fn from_iter<T: IntoIterator<Item = (SmolStr, MetaValue)>>(entries: T) -> Self {
-        let entries: BTreeMap<_, _> = entries.into_iter().collect();
-        Self((!entries.is_empty()).then(|| Box::new(entries)))
+        let mut metadata = Self::new();
+        for (key, value) in entries {
+            metadata.insert(key, value);
+        }
+        metadata
     }
 }
 
 impl Serialize for Metadata {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        match &self.0 {
-            Some(entries) => entries.serialize(to),
-            None => BTreeMap::<SmolStr, MetaValue>::new().serialize(to),
-        }
+        to.collect_map(self.0.as_deref().unwrap_or(&CompactMap::default()))
     }
 }
 

@@ -3,22 +3,23 @@
 //! A successor runs `start` again, and so makes belongings that its predecessor has had before. With a state, the
 //! predecessor decides each name that it holds, or that its own `start` has made. Without a state, `start` wins.
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+
+use crate::util::compact::{CompactMap, CompactSet};
 
 /// One instance's belongings of one sort. `N` is a name, and `T` the driver's handle.
 #[derive(Debug)]
 pub struct Held<N, T> {
     /// The belongings that have not ended.
-    pub open: BTreeMap<N, T>,
+    pub open: CompactMap<N, T>,
     /// The names that the instance has made before it served. Only these are remembered after their end, so the
     /// memory does not grow with the child's age.
-    pub from_start: BTreeSet<N>,
+    pub from_start: CompactSet<N>,
 }
 
 impl<N, T> Default for Held<N, T> {
     fn default() -> Self {
-        Self { open: BTreeMap::new(), from_start: BTreeSet::new() }
+        Self { open: CompactMap::default(), from_start: CompactSet::default() }
     }
 }
 
@@ -50,10 +51,12 @@ mod tests {
 
     #[test]
     fn the_predecessor_decides_with_a_state_and_start_without() {
-        let own = Held {
-            open: [("a", ()), ("b", ()), ("new", ())].into(),
-            from_start: ["a", "b", "new"].into(),
-        };
+        let mut own = Held::default();
+        for name in ["a", "b", "new"] {
+            own.open.insert(name, ());
+            own.from_start.insert(name);
+        }
+
         let entries = vec![("a", Some(1)), ("b", None), ("later", Some(2))];
         assert_eq!(Held::inherited(Some(&own), entries.clone(), true), entries);
         assert_eq!(Held::inherited(Some(&own), entries, false), [("later", Some(2))]);

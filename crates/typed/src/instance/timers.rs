@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use process_hub_core::__private::compact::CompactMap;
 use process_hub_core::Time;
 
 use self::named::NamedTimers;
@@ -49,7 +50,7 @@ struct DueTimeIndex(BTreeMap<u64, Time>);
 
 /// An instance's timers, ordered by due time, then by the order in which they were set.
 pub(crate) struct Timers<M> {
-    due: BTreeMap<(Time, u64), TimerKind<M>>,
+    due: CompactMap<(Time, u64), TimerKind<M>>,
     /// Built when one of more than [`MAX_SCANNED`] timers is cancelled, so that other children need no memory for an
     /// index.
     index: Option<Box<DueTimeIndex>>,
@@ -64,7 +65,7 @@ pub(crate) struct Timers<M> {
 impl<M> Default for Timers<M> {
     fn default() -> Self {
         Self {
-            due: BTreeMap::new(),
+            due: CompactMap::default(),
             index: None,
             next: 0,
             first_late: 0,
@@ -147,7 +148,7 @@ impl<M> Timers<M> {
     /// Returns the message of the first due timer. If none is due, wakes the task when the next one is.
     pub(crate) fn poll_due(&mut self, runtime: &AnyRuntime, cx: &mut Context<'_>) -> Poll<M> {
         loop {
-            let Some((&(at, _), _)) = self.due.first_key_value() else {
+            let Some(&(at, _)) = self.due.keys().next() else {
                 self.sleep = None;
                 return Poll::Pending;
             };

@@ -136,7 +136,7 @@ pub(crate) fn inherit<C: Child>(
             } else {
                 message
             };
-            Sends::every(period, encoded)
+            Sends::every(period, &encoded)
         }
     };
 

@@ -36,13 +36,16 @@ pub(super) enum Sends<M> {
 }
 
 impl<C: Child> Sends<Event<C>> {
-    pub(super) fn every(period: Duration, encoded: Bytes) -> Self {
+    pub(super) fn every(period: Duration, encoded: &[u8]) -> Self {
         let decode = |encoded: &[u8]| match codec::decode_request(encoded, C::__MESSAGES) {
             Ok(decoded) => Event::Message(decoded.value),
             Err(error) => Event::Run(Box::new(move |_, ctx: &mut Context<C>| {
                 ctx.fail(ChildError::new(format!("the message of an interval cannot be decoded: {error}")));
             })),
         };
+
+        // The message may lie in a larger buffer, which it would keep alive.
+        let encoded = Bytes::copy_from_slice(encoded);
         Self::Every { period: period.max(MIN_PERIOD), encoded, decode }
     }
 }
@@ -122,7 +125,7 @@ impl<C: Child> Context<C> {
         self.timers()
             .narrator
             .note_on(Topic::Timer(period), format_args!("sets timer {name:?} for every {period:?}"));
-        self.set_named_timer(name, period.max(MIN_PERIOD), Sends::every(period, encoded));
+        self.set_named_timer(name, period.max(MIN_PERIOD), Sends::every(period, &encoded));
     }
 
     fn set_named_timer(&mut self, name: &str, span: Duration, sends: Sends<Event<C>>) {
