@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use serde_json::{Map, Value, json};
 
 use super::http::encode_segment;
-use super::{HubClient, has_tag, resolve_hub, table};
+use super::selection::{Selection, has_tag};
+use super::{HubClient, resolve_hub, table};
 use crate::api::{ChildRow, KEEP_ALIVE, PlacementRow, RegistryRows};
 use crate::args::{EventsArgs, HubArgs, SubscribeArgs, WatchArgs};
 use crate::failure::{Failure, Outcome};
@@ -18,6 +19,9 @@ use crate::output::{is_closed, line};
 
 /// The minimum time for which `watch` collects events before it reads the registry again.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The most children that `watch` looks up one by one. For more, it reads the whole registry.
+const MAX_LOOKUPS: usize = 100;
 
 /// The lines of an event stream. A separate thread reads them, so that waiting for a line can time out.
 struct Stream(Receiver<io::Result<String>>);
@@ -126,7 +130,7 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let mut pause = Duration::ZERO;
     while stream.next()?.is_some() && stream.discard_lines_for(pause)? {
         let began = Instant::now();
-        let mut rows: RegistryRows = match hub.get("/registry") {
+        let mut rows = match watched_rows(&hub, args.tag.as_deref(), &shown) {
             Ok(rows) => rows,
             Err(failure) if stream.discard_lines_for(KEEP_ALIVE)? => return Err(failure),
             // The event stream has ended too, so the node has left and the failed read is not an error.
@@ -174,6 +178,29 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     }
 
     Ok(())
+}
+
+/// The children with the tag, and those of `shown` that have lost the tag but still exist. There may be others too.
+fn watched_rows(hub: &HubClient, tag: Option<&str>, shown: &RegistryRows) -> Outcome<RegistryRows> {
+    let mut rows = hub.select(&Selection { tag, ..Selection::default() })?;
+    if tag.is_none() {
+        return Ok(rows);
+    }
+
+    let missing = Vec::from_iter(shown.keys().filter(|id| !rows.contains_key(*id)));
+    if missing.len() > MAX_LOOKUPS {
+        return hub.select(&Selection::default());
+    }
+
+    for id in missing {
+        match hub.get(&format!("/children/{}", encode_segment(id))) {
+            Ok(row) => drop(rows.insert(id.clone(), row)),
+            Err(failure) if failure.code() == "unknown_child" => {}
+            Err(failure) => return Err(failure),
+        }
+    }
+
+    Ok(rows)
 }
 
 fn show(args: &WatchArgs, id: &str, state: &str, places: &[PlacementRow]) {

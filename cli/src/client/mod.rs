@@ -18,6 +18,7 @@ mod metadata;
 mod named;
 mod page;
 mod ready;
+mod selection;
 mod selectors;
 mod settings;
 mod start;
@@ -47,6 +48,7 @@ use http::{Client, encode_segment};
 pub(crate) use metadata::set_metadata;
 pub(crate) use page::page;
 pub(crate) use ready::ready;
+use selection::Selection;
 pub(crate) use settings::settings;
 pub(crate) use start::start;
 pub(crate) use steer::{
@@ -88,6 +90,10 @@ impl HubClient {
 
     fn delete<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize, wait: Duration) -> Outcome<T> {
         self.client.delete(&format!("{}{path}", self.path_prefix), body, wait)
+    }
+
+    fn select(&self, selection: &Selection<'_>) -> Outcome<RegistryRows> {
+        selection.fetch(|path| self.get(path))
     }
 
     /// Whether the hub lacks its quorum, as the queried node sees it.
@@ -135,40 +141,27 @@ pub(crate) fn members(args: &ClientArgs) -> Outcome {
 /// Runs `process-hub ls`: lists the hub's children that match the filters.
 pub(crate) fn ls(args: &LsArgs) -> Outcome {
     let hub = resolve_hub(&args.at)?;
-    let mut rows: RegistryRows = hub.get("/registry")?;
-    let durable = BTreeSet::from_iter(
-        rows.values()
-            .filter(|row| row.is_shard)
-            .flat_map(|row| &row.spec)
-            .map(|it| it.kind.clone()),
-    );
-
-    let shows_shards = args.shards || args.kind.as_ref().is_some_and(|kind| durable.contains(kind));
-    rows.retain(|_, row| row.is_shard == shows_shards || args.at.client.json && !args.shards);
-    let total = rows.len();
-    let stale = rows.values().any(|row| row.stale);
-
-    let wanted = |row: &ChildRow| {
-        args.tag.as_ref().is_none_or(|tag| has_tag(row, tag))
-            && args
-                .kind
-                .as_ref()
-                .is_none_or(|kind| row.spec.as_ref().is_some_and(|spec| spec.kind == *kind))
-            && (!args.not_running || row.placements.is_empty())
-            && args
-                .node
-                .as_ref()
-                .is_none_or(|node| row.placements.iter().any(|place| place.node == *node))
+    let mut selection = Selection {
+        tag: args.tag.as_deref(),
+        kind: args.kind.as_deref(),
+        node: args.node.as_deref(),
+        running: args.not_running.then_some(false),
+        shards: args.shards.then_some(true),
+        limit: args.limit,
     };
-
-    let rows = rows
-        .into_iter()
-        .filter(|(_, row)| wanted(row))
-        .take(args.limit.unwrap_or(usize::MAX));
-    let rows: RegistryRows = rows.collect();
     if args.at.client.json {
-        return print_json(&rows);
+        return print_json(&hub.select(&selection)?);
     }
+
+    let counts: Counts = hub.get("/counts")?;
+    let durable = durable_kinds(&hub, &counts)?;
+    let shows_shards = args.shards || args.kind.as_ref().is_some_and(|kind| durable.contains(kind));
+    let total = if shows_shards { counts.shards.total } else { counts.children.total };
+
+    selection.shards = Some(shows_shards);
+    let rows = hub.select(&selection)?;
+    // A child may have started since the count.
+    let total = total.max(rows.len());
 
     let children = match (shows_shards, durable.is_empty()) {
         (true, _) => "shards",
@@ -187,17 +180,22 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
         line(format_args!("{kind} is durable: `process-hub durable list {kind}` lists its children"));
     }
 
-    // Each row has a `stale` flag for data that may be out of date. An empty registry has no rows, so in that case ask
-    // whether the hub is locked.
-    if stale || (total == 0 && hub.is_locked()?) {
+    // Each row has a `stale` flag for data that may be out of date. Without rows, ask whether the hub is locked.
+    if rows.values().any(|row| row.stale) || (rows.is_empty() && hub.is_locked()?) {
         hub.print_stale_note();
     }
 
     Ok(())
 }
 
-fn has_tag(row: &ChildRow, tag: &str) -> bool {
-    row.metadata.get("tag").and_then(Value::as_str) == Some(tag)
+/// The kinds that have shards.
+fn durable_kinds(hub: &HubClient, counts: &Counts) -> Outcome<BTreeSet<String>> {
+    if counts.shards.total == 0 {
+        return Ok(BTreeSet::new());
+    }
+
+    let shards = hub.select(&Selection { shards: Some(true), ..Selection::default() })?;
+    Ok(shards.into_values().filter_map(|row| row.spec).map(|spec| spec.kind).collect())
 }
 
 /// Runs `process-hub get`: shows one child.
@@ -295,9 +293,8 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
 
 /// The ids of the children that have this tag and are still declared (no stop has been requested for them).
 fn ids_with_tag(hub: &HubClient, tag: &str) -> Outcome<Vec<String>> {
-    let rows: RegistryRows = hub.get("/registry")?;
-    let tagged = rows.into_iter().filter(|(_, row)| row.spec.is_some() && has_tag(row, tag));
-    Ok(tagged.map(|(id, _)| id).collect())
+    let tagged = hub.select(&Selection { tag: Some(tag), ..Selection::default() })?;
+    Ok(tagged.into_keys().collect())
 }
 
 /// Runs `process-hub call`: sends a message to a child and prints the reply.

@@ -5,9 +5,10 @@ use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
 
-use crate::support::cluster::{agreed, cluster_with};
+use crate::support::cluster::{CHILDREN, agreed, cluster_with};
 use crate::support::http::refused;
 use crate::support::process::{Node, PROGRAM, assert_prints, client, keep};
 use crate::support::{until, when};
@@ -105,6 +106,31 @@ fn watch_distinguishes_a_lost_tag_from_a_stop() {
 
     watch.prints("c untagged n1/");
     assert!(watch.prints("d running").iter().all(|line| !line.contains("stopped")));
+
+    assert_prints(&node, &["stop", "d"], "d stopped");
+    watch.prints("d stopped");
+}
+
+#[test]
+fn watch_finds_a_lost_tag_among_many_stops() {
+    let node = Node::start("n1", &[]);
+    let tagged = |id: String| json!({"id": id, "kind": "counter", "metadata": {"tag": "blue"}});
+    let children = Vec::from_iter((0..150).map(|n| tagged(format!("c{n}"))));
+    assert_eq!(node.post(CHILDREN, &json!({"children": children})).1["status"], "ok");
+
+    let watch = Follower::start(&node, &["watch", "--tag", "blue"]);
+    watch.prints_lines(150);
+
+    // The paused command finds all changes in one read.
+    let pid = Pid::from_child(&watch.0);
+    kill_process(pid, Signal::STOP).unwrap();
+    assert_prints(&node, &["set-metadata", "c7", "tag=green"], "tag=green");
+    assert_prints(&node, &["stop", "--tag", "blue"], "c0 stopped");
+    kill_process(pid, Signal::CONT).unwrap();
+
+    watch.prints_lines(300);
+    let lines = watch.prints("c7 untagged n1/");
+    assert_eq!(lines.iter().filter(|line| line.ends_with(" stopped")).count(), 149);
 }
 
 #[test]

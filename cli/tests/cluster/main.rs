@@ -36,6 +36,7 @@ mod generated;
 mod health;
 mod inbox;
 mod keys;
+mod listings;
 mod manual;
 mod metrics;
 mod mixed;

@@ -38,7 +38,7 @@ pub use crate::observe::vitals::{Meter, Period, Symptom, Traffic, Vitals};
 pub use crate::observe::witness::{Outgoing, Question, Topic, Transmission, Witness};
 use crate::runtime::Runtime;
 use crate::shared::error::SteerError;
-pub use crate::shared::view::{RegistryPage, RegistryRow};
+pub use crate::shared::view::{RegistryPage, RegistryRow, Tallies, Tally, Term};
 use crate::shared::{Command, Hub};
 #[cfg(feature = "streams")]
 pub use crate::streams::observer::{Observer, Seen};
@@ -186,17 +186,43 @@ impl Layer {
         self.0.shared().resources.get(kind)
     }
 
-    /// Returns, in order of id, the first `limit` children that pass `filter` and whose ids come after `after`. Makes
-    /// one pass over this node's registry, and allocates only for the page. `filter` runs under a lock that the node
-    /// needs, so it must be quick, and must not use the hub.
+    /// Returns, in order of id, the first `limit` children that have all `terms`, pass `filter`, and whose ids come
+    /// after `after`. To count the matches, it reads all children that have the terms. `filter` runs under a lock that
+    /// the node needs, so it must be quick, and must not use the hub.
     #[must_use]
     pub fn page(
         &self,
+        terms: &[Term<'_>],
         after: Option<&ChildId>,
         limit: usize,
         filter: impl FnMut(RegistryRow<'_>) -> bool,
     ) -> RegistryPage {
-        self.0.shared().view.page(after, limit, filter)
+        self.0.shared().view.page(terms, after, limit, filter)
+    }
+
+    /// The children of [`Layer::page`], without its counts. So it can stop at the end of the page. The first such
+    /// call sorts the registry.
+    #[must_use]
+    pub fn first(
+        &self,
+        terms: &[Term<'_>],
+        after: Option<&ChildId>,
+        limit: usize,
+        filter: impl FnMut(RegistryRow<'_>) -> bool,
+    ) -> Vec<(ChildId, crate::ChildLookup)> {
+        self.0.shared().view.first(terms, after, limit, filter)
+    }
+
+    /// Counts the children and the shards. Only the first call reads the registry, and the first after a member is lost.
+    #[must_use]
+    pub fn tallies(&self) -> Tallies {
+        self.0.shared().view.tallies()
+    }
+
+    /// The running copies of shards on each node that has any.
+    #[must_use]
+    pub fn shards_by_node(&self) -> std::collections::BTreeMap<NodeId, usize> {
+        self.0.shared().view.copies_by_node(&[Term::Shard])
     }
 
     /// The members that can own children: they have joined, and neither drain nor leave.

@@ -152,7 +152,7 @@ fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
     let layer = Layer::of(hub);
     let mut config = effective_config(hub);
     let is_program = |spec: &ChildSpec| spec.kind.as_str() == KIND;
-    if layer.page(None, 1, |child| child.spec().is_some_and(is_program)).total == 0 {
+    if layer.page(&[], None, 1, |child| child.spec().is_some_and(is_program)).total == 0 {
         return Ok(());
     }
 

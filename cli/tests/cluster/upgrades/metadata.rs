@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::{Release, USUAL};
 use crate::support::cluster::{CHILDREN, agreed, meet, start_counters};
-use crate::support::process::{Node, run};
+use crate::support::process::{Node, eventually_prints, run};
 
 /// Changes a new child through the command line and the API, checks every node, and stops the child.
 pub(super) fn changes(nodes: &[&Node]) {
@@ -36,6 +36,7 @@ fn a_change_beside_the_previous_release_is_saved_and_exported() {
     start_counters(&n1, "c", 2);
     agreed(&[&n1, &n2], 2);
     assert_eq!(n1.post(&format!("{CHILDREN}/c1/metadata"), &json!({"set": {"tag": "green"}})).0, 200);
+    eventually_prints(&n2, &["ls", "--tag", "green", "--limit", "1"], "1 of 2 children");
     changes(&[&n1, &n2]);
     for node in [n2, n1] {
         node.signal(Signal::TERM);

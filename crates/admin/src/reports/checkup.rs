@@ -71,7 +71,7 @@ async fn with_down_shards(mut row: HubCheckupRow, hub: Hub) -> Result<HubCheckup
         let has_kinds = !durables::kinds(&hub).is_empty();
         let count = |layer: Layer| {
             let mut shards = 0;
-            let others = layer.page(None, 1, |it| {
+            let others = layer.page(&[], None, 1, |it| {
                 let is_shard = it.spec().filter(|_| it.nodes().next().is_none()).map(is_shard);
                 shards += usize::from(is_shard == Some(true));
                 is_shard == Some(false)

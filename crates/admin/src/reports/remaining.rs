@@ -97,7 +97,7 @@ fn census(layer: &Layer, me: &NodeId) -> Census {
         }
     };
 
-    let _ = layer.page(None, 0, |child| {
+    let _ = layer.page(&[], None, 0, |child| {
         if child.nodes().next().is_none() {
             note(&mut census.nowhere, child);
         } else if child.nodes().any(|node| node == me) {

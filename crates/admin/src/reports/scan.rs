@@ -1,4 +1,4 @@
-//! Reads a whole registry without stalling the node.
+//! Reads a registry without stalling the node.
 //!
 //! Each `Error` comment generates a row of `docs/reference/errors.md`: see `cli/tests/guide/reference.rs`.
 

@@ -5,7 +5,7 @@ use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use process_hub_core::spec::Role;
-use process_hub_typed::__private::layer::{Layer, RegistryPage, RegistryRow, is_shard};
+use process_hub_typed::__private::layer::{Layer, RegistryPage, RegistryRow, Tally, Term, is_shard};
 use process_hub_typed::{ChildId, ChildLookup, Hub, NodeHandle, NodeId};
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,7 @@ use crate::durable::starting_with;
 use crate::http::error::ApiError;
 use crate::http::params::{child_id, hub, node_id};
 use crate::reports::scan::scan;
-use crate::shared::api::Counts;
+use crate::shared::api::{Count, Counts};
 
 const DEFAULT_PAGE_SIZE: usize = 100;
 const MAX_PAGE_SIZE: usize = 1_000;
@@ -28,6 +28,7 @@ pub(crate) struct Search {
     /// prefix of the id.
     #[serde(default)]
     search: String,
+    tag: Option<String>,
     node: Option<String>,
     running: Option<bool>,
     /// If true, lists only shards (the ordinary children that host durable children). If false, excludes shards.
@@ -76,8 +77,8 @@ pub(crate) async fn children(
     let limit = search.limit.unwrap_or(DEFAULT_PAGE_SIZE).clamp(1, MAX_PAGE_SIZE);
     let Some(kind) = &search.durable else { return registered(hub, search, after, limit).await.map(Json) };
 
-    if search.node.is_some() || search.running.is_some() || search.shards.is_some() {
-        let message = "a store cannot select durable children by `node`, `running` or `shards`";
+    if search.tag.is_some() || search.node.is_some() || search.running.is_some() || search.shards.is_some() {
+        let message = "a store cannot select durable children by `tag`, `node`, `running` or `shards`";
         return Err(ApiError::bad_request(
             "malformed_query",
             message,
@@ -121,8 +122,9 @@ async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usi
                 || row.spec().is_some_and(|spec| has_text(spec.kind.as_str())))
     };
 
-    let RegistryPage { children, before, total, .. } =
-        scan(hub, move |layer| layer.page(after.as_ref(), limit, filter)).await?;
+    let page =
+        move |layer: Layer| layer.page(&terms(search.tag.as_deref(), search.shards), after.as_ref(), limit, filter);
+    let RegistryPage { children, before, total, .. } = scan(hub, page).await?;
     let next = children
         .last()
         .filter(|_| before + children.len() < total)
@@ -137,6 +139,13 @@ async fn registered(hub: Hub, search: Search, after: Option<ChildId>, limit: usi
         before: Some(before),
         total: Some(total),
     })
+}
+
+/// The parameters of a listing that have an index.
+pub(super) fn terms(tag: Option<&str>, shards: Option<bool>) -> Vec<Term<'_>> {
+    let tag = tag.map(|tag| Term::Text("tag", tag));
+    let shard = (shards == Some(true)).then_some(Term::Shard);
+    tag.into_iter().chain(shard).collect()
 }
 
 /// Replaces `folded` by a form of `text` that is the same for all its cases.
@@ -164,25 +173,22 @@ pub(crate) async fn counts(
     path: Result<Path<String>, PathRejection>,
 ) -> Result<Json<Counts>, ApiError> {
     let count = |layer: Layer| {
-        let mut counts = Counts::default();
-        let _ = layer.page(None, 0, |row| {
-            let count = if row.spec().is_some_and(is_shard) {
-                &mut counts.shards
-            } else {
-                &mut counts.children
-            };
-            count.total += 1;
-            count.running += usize::from(row.nodes().next().is_some());
+        let tallies = layer.tallies();
+        let count = |tally: Tally| Count { total: tally.total, running: tally.running, nodes: None };
+        let mut counts = Counts { children: count(tallies.children), shards: count(tallies.shards) };
+        if counts.shards.total == 0 {
+            return Json(counts);
+        }
 
-            let nodes = count.nodes.get_or_insert_default();
-            for node in row.nodes() {
-                *nodes.entry(node.clone()).or_default() += 1;
-            }
+        let shards = layer.shards_by_node();
+        let mut children = layer.hub().children().copies_by_node();
+        for (node, copies) in &mut children {
+            *copies = copies.saturating_sub(shards.get(node).copied().unwrap_or_default());
+        }
+        children.retain(|_, copies| *copies > 0);
 
-            false
-        });
-
-        counts.children.nodes.take_if(|_| counts.shards.total == 0);
+        counts.children.nodes = (counts.children.total > 0).then_some(children);
+        counts.shards.nodes = Some(shards);
         Json(counts)
     };
 

@@ -8,10 +8,11 @@ use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use process_hub_core::id::ChildId;
-use process_hub_typed::__private::layer::{RegistryRow, is_shard};
+use process_hub_typed::__private::layer::{Layer, RegistryRow, is_shard};
 use process_hub_typed::{ChildLookup, Hub, NodeHandle, NotReady};
 use serde::Deserialize;
 
+use super::listing::terms;
 use crate::http::error::ApiError;
 use crate::http::params::{child_id, hub};
 use crate::http::refusals::unknown_child;
@@ -42,7 +43,7 @@ pub(crate) async fn child(
     Ok(Json(encode::child(&hub, &lookup, false)))
 }
 
-/// Query parameters for paging through the registry.
+/// Query parameters for paging through the registry. A child must pass every filter that is set.
 #[derive(Deserialize)]
 pub(crate) struct Page {
     /// The maximum number of children to return. Unlimited if absent.
@@ -52,6 +53,32 @@ pub(crate) struct Page {
     /// For exports: encode arguments losslessly, and fail if this node's registry may still be incomplete.
     #[serde(default)]
     exact: bool,
+    tag: Option<String>,
+    kind: Option<String>,
+    /// The name of a node that runs a copy.
+    node: Option<String>,
+    running: Option<bool>,
+    /// If true, returns only shards. If false, excludes shards.
+    shards: Option<bool>,
+}
+
+impl Page {
+    /// Tests all filters except the tag.
+    fn admits(&self, row: RegistryRow<'_>) -> bool {
+        let is_shard = row.spec().is_some_and(is_shard);
+        let kind = row.spec().map(|spec| spec.kind.as_str());
+
+        // An export omits shards (the ordinary children that host durable children), because nodes create the shards
+        // for their own store themselves.
+        !(self.exact && is_shard)
+            && self.shards.is_none_or(|wanted| is_shard == wanted)
+            && self.kind.as_deref().is_none_or(|wanted| kind == Some(wanted))
+            && self.running.is_none_or(|wanted| row.nodes().next().is_some() == wanted)
+            && self
+                .node
+                .as_deref()
+                .is_none_or(|wanted| row.nodes().any(|node| node.as_str() == wanted))
+    }
 }
 
 pub(crate) async fn registry(
@@ -74,11 +101,11 @@ pub(crate) async fn registry(
     let after = page.after.as_deref().map(child_id).transpose()?;
     let limit = page.limit.unwrap_or(usize::MAX);
     let exact = page.exact;
-    // An export omits shards (the ordinary children that host durable children), because nodes create the shards for
-    // their own store themselves.
-    let filter = move |row: RegistryRow<'_>| !(exact && row.spec().is_some_and(is_shard));
-    let page = scan(hub.clone(), move |layer| layer.page(after.as_ref(), limit, filter)).await?;
-    Ok(json_body(hub, page.children, exact))
+    let first = move |layer: Layer| {
+        layer.first(&terms(page.tag.as_deref(), page.shards), after.as_ref(), limit, |row| page.admits(row))
+    };
+    let children = scan(hub.clone(), first).await?;
+    Ok(json_body(hub, children, exact))
 }
 
 /// The rows as one JSON object, written piece by piece as the client reads.

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::Term;
 use process_hub_typed::{ChildId, Hub};
 
 use super::{Archive, INBOX, Maintenance, invalid};
@@ -199,8 +200,8 @@ pub async fn retire(hub: &Hub, kind: &str) -> Result<usize, DurableError> {
 /// This node's kinds, and the kinds that have shards.
 pub(super) fn declared_kinds(node: &DurableLayer) -> BTreeSet<String> {
     let mut kinds: BTreeSet<_> = node.state.names.iter().map(ToString::to_string).collect();
-    let _ = node.layer.page(None, 0, |row| {
-        kinds.extend(row.spec().filter(|spec| is_shard(spec)).map(|spec| spec.kind.to_string()));
+    let _ = node.layer.page(&[Term::Shard], None, 0, |row| {
+        kinds.extend(row.spec().map(|spec| spec.kind.to_string()));
         false
     });
     kinds

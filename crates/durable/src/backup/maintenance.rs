@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub_typed::__private::layer::Term;
 use process_hub_typed::{NodeId, Runtime};
 
 use super::kinds::declared_kinds;
@@ -12,9 +13,9 @@ use crate::error::{DurableError, ErrorKind};
 use crate::handle::{Durables, require_own_store};
 use crate::machine::LEASE;
 use crate::record::encode_value;
+use crate::tasks::DurableLayer;
 use crate::tasks::moving::finish_attempts_for_move;
 use crate::tasks::standing_in::{possible_stand_in, wait_for_unseen};
-use crate::tasks::{DurableLayer, is_shard};
 
 /// How long the nodes may take to stop their shards. One that cannot reach the store needs 30 s.
 const STOPPING: Duration = Duration::from_secs(50);
@@ -191,8 +192,8 @@ impl Durables {
 /// A node that runs a shard.
 fn shard_host(node: &DurableLayer) -> Option<NodeId> {
     let mut host = None;
-    let _ = node.layer.page(None, 0, |row| {
-        if host.is_none() && row.spec().is_some_and(is_shard) {
+    let _ = node.layer.page(&[Term::Shard], None, 0, |row| {
+        if host.is_none() {
             host = row.nodes().next().cloned();
         }
         false

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use process_hub_typed::__private::layer::{STORE_LABEL_PREFIX, is_shard};
+use process_hub_typed::__private::layer::{STORE_LABEL_PREFIX, Term};
 use process_hub_typed::core::spec::Labels;
 use process_hub_typed::{ChildId, ChildSpec, NotReady, Runtime, Trouble};
 
@@ -255,8 +255,8 @@ pub(crate) fn require_store_of_all_shards(node: &DurableLayer) -> Result<(), Dur
         return Err(DurableError::new(ErrorKind::Overloaded, text));
     };
     let mut foreign = None;
-    let _ = node.layer.page(None, 0, |row| {
-        if let Some(spec) = row.spec().filter(|spec| is_shard(spec)) {
+    let _ = node.layer.page(&[Term::Shard], None, 0, |row| {
+        if let Some(spec) = row.spec() {
             let wanted = label(own, spec.kind.as_str());
             if spec.requires.iter().all(|label| *label != wanted) {
                 foreign = Some(spec.kind.to_string());

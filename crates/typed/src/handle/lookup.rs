@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use process_hub_core::id::{ChildId, NodeId, Pid};
-use process_hub_core::spec::{ChildSpec, MetaValue};
+use smallvec::SmallVec;
 
 use crate::child::Child;
 use crate::handle::{ChildRef, RawChildRef};
 use crate::shared::Hub;
-use crate::shared::view::{ChildList, ChildLookup};
+use crate::shared::view::{ChildList, ChildLookup, Term};
 
 impl Hub {
     /// Looks up one child, which need not exist.
@@ -74,6 +74,8 @@ impl ChildEntry<'_> {
 }
 
 /// A query of this node's registry. Returned by [`Hub::children`]. A child must pass every filter that is set.
+///
+/// Each filter has an index, so a query reads only the children that pass its rarest filter.
 #[cfg_attr(not(doctest), doc = include_str!("../examples/child_query.md"))]
 #[derive(Clone, Debug)]
 #[must_use]
@@ -105,74 +107,31 @@ impl<'a> ChildQuery<'a> {
     /// no quorum).
     #[must_use]
     pub fn running(&self) -> ChildList {
-        self.hub
-            .0
-            .view
-            .list(self.local.then(|| self.hub.member()), |spec| self.matches(spec))
+        self.hub.0.view.list(&self.terms())
     }
 
     /// The children that should run or do run, with their specs and copies. Each is marked as stale while the hub is
     /// locked (has no quorum).
     #[must_use]
     pub fn lookups(&self) -> BTreeMap<ChildId, ChildLookup> {
-        let mut children = self.hub.0.view.dump();
-        if !self.metadata.is_empty() {
-            children.retain(|_, child| child.spec.as_deref().is_some_and(|spec| self.matches(spec)));
-        }
-
-        if self.local {
-            let member = self.hub.member();
-            children.retain(|_, child| {
-                child
-                    .placements
-                    .retain(|copy| copy.pid.node == member.node && copy.pid.boot == member.boot);
-                !child.placements.is_empty()
-            });
-        }
-
-        children
+        self.hub.0.view.lookups(&self.terms())
     }
 
-    /// How many children should run or do run. This is cheap without filters; with a filter it reads the whole
-    /// registry.
+    /// How many children should run or do run. Reads no child, unless the query filters by metadata.
     #[must_use]
     pub fn count(&self) -> usize {
-        if self.is_filtered() {
-            self.lookups().len()
-        } else {
-            self.hub.0.view.len()
-        }
+        self.hub.0.view.count(&self.terms())
     }
 
-    /// How many copies of children run on each node; nodes without any are left out. This is cheap without filters;
-    /// with a filter it reads the whole registry.
+    /// How many copies of children run on each node; nodes without any are left out. Reads no child, unless the query
+    /// filters by metadata.
     #[must_use]
     pub fn copies_by_node(&self) -> BTreeMap<NodeId, usize> {
-        if !self.is_filtered() {
-            return self
-                .hub
-                .0
-                .view
-                .copy_counts()
-                .into_iter()
-                .map(|(member, count)| (member.node, count))
-                .collect();
-        }
-
-        let mut counts = BTreeMap::new();
-        for copy in self.lookups().into_values().flat_map(|child| child.placements) {
-            *counts.entry(copy.pid.node).or_default() += 1;
-        }
-
-        counts
+        self.hub.0.view.copies_by_node(&self.terms())
     }
 
-    fn is_filtered(&self) -> bool {
-        self.local || !self.metadata.is_empty()
-    }
-
-    pub(crate) fn matches(&self, spec: &ChildSpec) -> bool {
-        let has = |key, text| matches!(spec.metadata.get(key), Some(MetaValue::Text(value)) if value == text);
-        self.metadata.iter().all(|&(key, text)| has(key, text))
+    pub(crate) fn terms(&self) -> SmallVec<Term<'a>, 2> {
+        let texts = self.metadata.iter().map(|&(key, text)| Term::Text(key, text));
+        texts.chain(self.local.then_some(Term::Local)).collect()
     }
 }

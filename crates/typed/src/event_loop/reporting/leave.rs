@@ -70,7 +70,7 @@ impl Driver {
         let all = if is_saved { view.copy_counts().values().sum() } else { view.len() };
         let has_stateless = !handle.shared().stateless_kinds.is_empty();
         let stateless = has_stateless
-            .then(|| view.dump())
+            .then(|| view.lookups(&[]))
             .into_iter()
             .flat_map(BTreeMap::into_values)
             .filter(|child| {

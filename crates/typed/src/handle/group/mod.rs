@@ -139,8 +139,7 @@ impl<C: Child> Group<C> {
 
         let metadata = self.metadata.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();
         let query = ChildQuery { hub: &self.hub, local: self.local, metadata };
-        let only = self.local.then(|| self.hub.member());
-        let (children, is_locked) = self.hub.shared().view.select(only, |spec| query.matches(spec));
+        let (children, is_locked) = self.hub.shared().view.select(&query.terms());
         let mut members = Vec::new();
         let mut other_kinds = Vec::new();
         for (spec, node) in children {

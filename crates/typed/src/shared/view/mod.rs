@@ -4,8 +4,10 @@
 //! that runs the child through a shared `MemberCell`, which the driver marks dead when the member is no longer in the
 //! hub. That hides all of the member's instances at once, however many rows refer to it.
 
+mod index;
 mod lookup;
 mod page;
+mod query;
 mod table;
 
 use std::collections::BTreeMap;
@@ -25,13 +27,11 @@ use table::Table;
 
 use crate::child::shards::is_shard;
 
+pub use index::{Tallies, Tally, Term};
 pub use lookup::{ChildList, ChildLookup};
 pub use page::{RegistryPage, RegistryRow};
 
 pub(crate) const SHARDS: usize = 64;
-
-/// A declared child, and the node that serves it.
-type Selected = (Arc<ChildSpec>, Option<NodeId>);
 
 /// The mirror of one hub's registry.
 pub(crate) struct ReadView {
@@ -39,7 +39,7 @@ pub(crate) struct ReadView {
     seed: u64,
     shards: Box<[RwLock<Table>]>,
     members: RwLock<Arc<[Member]>>,
-    local: NodeId,
+    local: Member,
     /// How many copies of each child are to run.
     wanted_copies: AtomicUsize,
     /// The boot leads the key, because numbers are quicker to order than names.
@@ -96,6 +96,8 @@ struct PlacedCopy {
 /// false: a member that returns gets a new cell.
 struct MemberCell {
     member: Member,
+    /// Whether the member is this node.
+    is_local: bool,
     is_alive: AtomicBool,
     /// The number of copies on the member. Counting on demand would block the driver while all rows are read.
     copy_count: AtomicUsize,
@@ -107,8 +109,8 @@ impl ReadView {
     pub(crate) fn new(seed: u64, local: Member) -> Self {
         Self {
             seed,
-            shards: (0..SHARDS).map(|_| RwLock::default()).collect(),
-            local: local.node.clone(),
+            shards: (0..SHARDS).map(|_| RwLock::new(Table::new(seed))).collect(),
+            local: local.clone(),
             wanted_copies: AtomicUsize::new(1),
             members: RwLock::new(Arc::new([local])),
             member_cells: Mutex::default(),
@@ -181,19 +183,21 @@ impl ReadView {
         }
 
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
-        let Some(old) = shard.get_mut(hash, id) else {
+        let Some(at) = shard.position(hash, id) else {
             update_counts(None, Some(&new));
             let new_spec = new.spec.clone();
             shard.insert(hash, new);
             return RowChange { came_from: None, new_spec };
         };
 
-        update_counts(Some(old), Some(&new));
-        let is_known = old.spec.as_ref().map(Arc::as_ptr) == new.spec.as_ref().map(Arc::as_ptr);
-        let new_spec = if is_known { None } else { new.spec.clone() };
-        let came_from = new.succeed(old, &self.local, self.wanted_copies.load(Ordering::Relaxed));
-        *old = new;
-        RowChange { came_from, new_spec }
+        shard.update(at, |old| {
+            update_counts(Some(old), Some(&new));
+            let is_known = old.spec.as_ref().map(Arc::as_ptr) == new.spec.as_ref().map(Arc::as_ptr);
+            let new_spec = if is_known { None } else { new.spec.clone() };
+            let came_from = new.succeed(old, &self.local.node, self.wanted_copies.load(Ordering::Relaxed));
+            *old = new;
+            RowChange { came_from, new_spec }
+        })
     }
 
     fn remove(&self, hash: u64, id: &ChildId) {
@@ -208,8 +212,8 @@ impl ReadView {
     pub(crate) fn replace_spec(&self, spec: &Arc<ChildSpec>) {
         let hash = self.hash(&spec.id);
         let mut table = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(row) = table.get_mut(hash, &spec.id) {
-            row.spec = Some(spec.clone());
+        if let Some(at) = table.position(hash, &spec.id) {
+            table.update(at, |row| row.spec = Some(spec.clone()));
         }
     }
 
@@ -219,12 +223,12 @@ impl ReadView {
         let hash = self.hash(id);
         let member = self.cell(pid);
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
-        let Some(row) = shard.get_mut(hash, id) else { return };
+        let Some(at) = shard.position(hash, id) else { return };
+        let row = shard.row(at);
         if row.copies.len() < self.wanted_copies.load(Ordering::Relaxed) && !row.is_on(&pid.node) {
-            let sequence = pid.sequence;
-            row.copies.push(PlacedCopy {
+            let ended = PlacedCopy {
                 member,
-                sequence,
+                sequence: pid.sequence,
                 token_counter: 0,
                 issuer: None,
                 lineage: 0,
@@ -232,7 +236,8 @@ impl ReadView {
                 has_ended: true,
                 is_of_earlier_start: false,
                 counts_as_running: false,
-            });
+            };
+            shard.update(at, |row| row.copies.push(ended));
         }
     }
 
@@ -241,6 +246,7 @@ impl ReadView {
     /// raised its boot to supersede an earlier process with the same name.
     pub(crate) fn install_members(&self, members: Vec<Member>, shown: &[Member]) {
         let mut cells = self.member_cells.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = cells.len();
         cells.retain(|_, cell| {
             let stays = shown.contains(&cell.member);
             if !stays {
@@ -248,7 +254,14 @@ impl ReadView {
             }
             stays
         });
+        let has_lost_members = cells.len() < before;
         drop(cells);
+
+        if has_lost_members {
+            for shard in &self.shards {
+                shard.write().unwrap_or_else(PoisonError::into_inner).forget_tallies();
+            }
+        }
         *self.members.write().unwrap_or_else(PoisonError::into_inner) = members.into();
     }
 
@@ -256,7 +269,7 @@ impl ReadView {
     pub(crate) fn close(&self) {
         self.install_members(Vec::new(), &[]);
         for shard in &self.shards {
-            *shard.write().unwrap_or_else(PoisonError::into_inner) = Table::default();
+            *shard.write().unwrap_or_else(PoisonError::into_inner) = Table::new(self.seed);
         }
     }
 
@@ -286,6 +299,7 @@ impl ReadView {
 
         let cell = Arc::new(MemberCell {
             member: pid.member(),
+            is_local: pid.member() == self.local,
             is_alive: AtomicBool::new(true),
             copy_count: AtomicUsize::new(0),
             shard_count: AtomicUsize::new(0),
@@ -335,7 +349,7 @@ impl ReadView {
         let replaced = known.filter(|placed| all_run || !placed.is_live());
         Some(
             replaced
-                .min_by_key(|placed| (*placed.node() != self.local, placed.is_live()))?
+                .min_by_key(|placed| (*placed.node() != self.local.node, placed.is_live()))?
                 .member
                 .member
                 .clone(),
@@ -355,50 +369,6 @@ impl ReadView {
         found.map(|lookup| with_stale_flag(lookup, stale))
     }
 
-    /// The running children whose spec passes `wanted`, sorted by name. `only` limits them to one member.
-    pub(crate) fn list(&self, only: Option<&Member>, wanted: impl Fn(&ChildSpec) -> bool) -> ChildList {
-        let (mut children, stale) = self.read_with_staleness(|| self.running(only, wanted));
-        children.sort_unstable();
-        ChildList { children, stale }
-    }
-
-    fn running(&self, only: Option<&Member>, wanted: impl Fn(&ChildSpec) -> bool) -> Vec<(ChildId, Vec<Pid>)> {
-        let mut list = Vec::new();
-        for shard in &self.shards {
-            let shard = shard.read().unwrap_or_else(PoisonError::into_inner);
-            for row in shard.iter().filter(|row| row.spec.as_deref().is_some_and(&wanted)) {
-                let here = |placed: &&PlacedCopy| only.is_none_or(|only| placed.member.member == *only);
-                let pids: Vec<Pid> = row.live().filter(here).map(PlacedCopy::pid).collect();
-                if !pids.is_empty() {
-                    list.push((row.id.clone(), pids));
-                }
-            }
-        }
-
-        list
-    }
-
-    /// Returns the declared children whose spec passes `wanted`, sorted by name, each with the node that serves it.
-    /// Also returns whether the list may be out of date. If `only` is set, lists only the children with a copy on that
-    /// member.
-    pub(crate) fn select(&self, only: Option<&Member>, wanted: impl Fn(&ChildSpec) -> bool) -> (Vec<Selected>, bool) {
-        let select = |row: &Row| {
-            let spec = row.spec.as_ref().filter(|spec| wanted(spec))?;
-            let is_here = only.is_none_or(|only| row.live().any(|placed| placed.member.member == *only));
-            is_here.then(|| (spec.clone(), row.live().next().map(|placed| placed.node().clone())))
-        };
-        let (mut children, stale) = self.read_with_staleness(|| {
-            let mut children = Vec::new();
-            for shard in &self.shards {
-                children.extend(shard.read().unwrap_or_else(PoisonError::into_inner).iter().filter_map(select));
-            }
-            children
-        });
-
-        children.sort_unstable_by(|(one, _), (other, _)| one.id.cmp(&other.id));
-        (children, stale)
-    }
-
     /// Calls `each` with the name and hash of every declared child in `shards` that runs nowhere.
     pub(crate) fn for_each_down(&self, shards: impl Iterator<Item = usize>, mut each: impl FnMut(&ChildId, u64)) {
         for shard in shards {
@@ -408,21 +378,6 @@ impl ReadView {
                 each(&row.id, self.hash(&row.id));
             }
         }
-    }
-
-    pub(crate) fn dump(&self) -> BTreeMap<ChildId, ChildLookup> {
-        let (rows, stale) = self.read_with_staleness(|| {
-            let mut rows = Vec::new();
-            for shard in &self.shards {
-                let shard = shard.read().unwrap_or_else(PoisonError::into_inner);
-                rows.extend(shard.iter().filter_map(|row| Some((row.id.clone(), row.lookup()?))));
-            }
-            rows
-        });
-
-        rows.into_iter()
-            .map(|(id, lookup)| (id, with_stale_flag(lookup, stale)))
-            .collect()
     }
 
     /// Runs `read`, and also returns whether the hub was locked at any time during it. The driver updates
@@ -451,10 +406,7 @@ impl ReadView {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.shards
-            .iter()
-            .map(|shard| shard.read().unwrap_or_else(PoisonError::into_inner).len())
-            .sum()
+        self.tables().map(|table| table.len()).sum()
     }
 
     pub(crate) fn members(&self) -> Arc<[Member]> {
@@ -598,9 +550,13 @@ impl Row {
         }
     }
 
+    /// A stopped child has no spec. It is hidden from readers once its last copy is gone.
+    fn is_shown(&self) -> bool {
+        self.spec.is_some() || self.live().next().is_some()
+    }
+
     fn lookup(&self) -> Option<Lookup> {
         let placements: Vec<_> = self.live().map(PlacedCopy::placement).collect();
-        // A stopped child has no spec. It is hidden from lookups once its last copy is gone.
         (self.spec.is_some() || !placements.is_empty()).then(|| Lookup { spec: self.spec.clone(), placements })
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of the read view.
 
+mod queries;
+
 use super::*;
 use crate::testing::{member, token};
 
@@ -32,8 +34,8 @@ fn lookups_return_the_applied_rows() {
     let put_in = lookup("b", &[(&n2, 7)]).map(|lookup| with_stale_flag(lookup, false));
     assert_eq!(view.lookup(&id("b")), put_in, "token and issuer survive");
     assert_eq!(view.pid(&id("a")).unwrap().to_string(), "n1/1/7");
-    assert_eq!(view.list(Some(&n1), |_| true).len(), 1);
-    assert_eq!(view.list(None, |_| true).len(), 2);
+    assert_eq!(view.list(&[Term::Local]).len(), 1);
+    assert_eq!(view.list(&[]).len(), 2);
     assert_eq!(view.copy_counts(), BTreeMap::from([(n1.clone(), 1), (n2.clone(), 1)]));
 
     view.apply(&id("a"), None, true);
@@ -73,14 +75,14 @@ fn reads_of_a_locked_hub_are_stale() {
     let n1 = member("n1", 1);
     let view = ReadView::new(3, n1.clone());
     view.apply(&id("a"), lookup("a", &[(&n1, 7)]), true);
-    let marks = || (view.lookup(&id("a")).unwrap().stale, view.list(None, |_| true).stale, view.dump()[&id("a")].stale);
+    let marks = || (view.lookup(&id("a")).unwrap().stale, view.list(&[]).stale, view.lookups(&[])[&id("a")].stale);
     assert_eq!(marks(), (false, false, false));
 
     view.set_locked(true);
     view.set_locked(true);
     assert!(view.is_locked());
     assert_eq!(marks(), (true, true, true));
-    assert!(view.list(None, |_| false).stale, "an empty result can be stale, too");
+    assert!(view.list(&[Term::Shard]).stale, "an empty result can be stale, too");
 
     view.set_locked(false);
     assert!(!view.is_locked());
@@ -117,7 +119,7 @@ fn concurrent_reads_never_miss_the_stale_flag() {
 
         while !done.load(Ordering::Acquire) {
             // A listing takes long enough for the hub to lock and unlock meanwhile.
-            let seen = view.list(None, |_| true);
+            let seen = view.list(&[]);
             assert!(seen.stale || seen[0].1[0].sequence == 7, "a row of the locked hub, unmarked");
         }
     });
@@ -183,7 +185,7 @@ fn pages_of_any_size_list_the_matching_rows_in_order() {
     }
 
     let wanted = Vec::from_iter(
-        view.dump()
+        view.lookups(&[])
             .into_iter()
             .filter(|(_, child)| child.placements[0].pid.node == n1.node),
     );
@@ -191,7 +193,7 @@ fn pages_of_any_size_list_the_matching_rows_in_order() {
     for limit in [1, 7, 200, usize::MAX] {
         let mut listed: Vec<(ChildId, ChildLookup)> = Vec::new();
         while listed.len() < wanted.len() {
-            let page = view.page(listed.last().map(|(id, _)| id), limit, |row| row.nodes().eq([&n1.node]));
+            let page = view.page(&[], listed.last().map(|(id, _)| id), limit, |row| row.nodes().eq([&n1.node]));
             assert_eq!((page.before, page.total), (listed.len(), 200));
             assert_eq!(page.children.len(), limit.min(200 - listed.len()));
             listed.extend(page.children);
@@ -200,8 +202,8 @@ fn pages_of_any_size_list_the_matching_rows_in_order() {
     }
 
     view.set_locked(true);
-    assert!(view.page(None, 1, |_| true).children[0].1.stale);
-    assert_eq!(view.page(None, 0, |_| true).children, []);
+    assert!(view.page(&[], None, 1, |_| true).children[0].1.stale);
+    assert_eq!(view.page(&[], None, 0, |_| true).children, []);
 }
 
 #[test]
@@ -216,7 +218,7 @@ fn a_page_never_holds_more_than_twice_its_rows() {
     let references = || Arc::strong_count(row.spec.as_ref().unwrap());
     let at_rest = references();
     let mut most = 0;
-    let page = view.page(None, 10, |_| {
+    let page = view.page(&[], None, 10, |_| {
         most = most.max(references() - at_rest);
         true
     });
