@@ -4,6 +4,7 @@
 //! This program must compile against earlier commits, so it uses only their interface.
 
 mod embedded;
+mod growth;
 mod memory;
 mod typed;
 mod values;
@@ -34,6 +35,9 @@ fn main() -> Result<()> {
         Some("embedded_remote_call") => embedded::calls("n2")?,
         Some("large_vec") => values::round_trips()?,
         Some("large_remote_call") => typed::large_calls()?,
+        Some(name) if let Some((operation, size)) = name.split_once("_among_") => {
+            growth::run(operation, size.parse()?)?
+        }
         _ => return Err("name an operation: run this program through hub/benches/count".into()),
     };
 

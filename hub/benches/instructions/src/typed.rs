@@ -12,6 +12,7 @@ use process_hub::{Child, ChildError, ChildRef, Context, Hub, NodeHandle, NodeOpt
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{Instant, sleep};
 
+use crate::growth::Ticker;
 use crate::memory::{Network, Paused};
 use crate::{CALLS, CHILDREN, LARGE_BYTES, LARGE_VALUES, Result, counted};
 
@@ -21,7 +22,7 @@ const SETTLING_TIME: Duration = Duration::from_millis(100);
 const BATCHES: usize = 30;
 const BATCH_SIZE: usize = 100;
 
-struct Counter(u64);
+pub struct Counter(u64);
 
 impl Child for Counter {
     const KIND: &'static str = "counter";
@@ -65,11 +66,11 @@ impl Child for Echo {
     }
 }
 
-struct Cluster {
+pub struct Cluster {
     /// The hub on n1, which makes all requests.
-    hub: Hub,
+    pub hub: Hub,
     nodes: Vec<(NodeHandle, Hub)>,
-    runtime: Runtime,
+    pub runtime: Runtime,
 }
 
 impl Cluster {
@@ -79,7 +80,7 @@ impl Cluster {
         Self::new(2, &config)
     }
 
-    fn new(size: usize, config: &HubConfig) -> Result<Self> {
+    pub fn new(size: usize, config: &HubConfig) -> Result<Self> {
         let runtime = Builder::new_current_thread().enable_time().start_paused(true).build()?;
         let nodes = runtime.block_on(async {
             let network = Network::default();
@@ -94,7 +95,7 @@ impl Cluster {
         Ok(Self { hub: nodes[0].1.clone(), nodes, runtime })
     }
 
-    fn count(&self, mut work: impl AsyncFnMut() -> Result<()>) -> Result<()> {
+    pub fn count(&self, mut work: impl AsyncFnMut() -> Result<()>) -> Result<()> {
         self.runtime.block_on(async { sleep(TIMEOUT).await });
         counted(&mut || {
             self.runtime.block_on(async {
@@ -120,7 +121,13 @@ async fn open(name: &str, join: &[&str], config: &HubConfig, network: &Network) 
     options.cookies = vec![Cookie::new("the secret of a benchmark's cluster")?];
     let node = process_hub::start(options, Paused(Instant::now()), network.clone()).await?;
 
-    let hub = node.hub(config.clone()).child::<Counter>().child::<Echo>().start().await?;
+    let hub = node
+        .hub(config.clone())
+        .child::<Counter>()
+        .child::<Echo>()
+        .child::<Ticker>()
+        .start()
+        .await?;
     Ok((node, hub))
 }
 
