@@ -16,6 +16,7 @@ pub use crate::node::links::survey::Survey;
 pub use crate::placement::Grant;
 pub use crate::util::invariant::CHECKS_INVARIANTS;
 pub use crate::util::{causes, log, log_backoff};
+pub use crate::wire::version::PUSHES_SINCE;
 
 /// The choice among a name's addresses.
 pub mod choice {

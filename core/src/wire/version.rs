@@ -29,6 +29,9 @@ pub(crate) const DEPOSITS_SINCE: u16 = 10;
 /// The first version in which a call says how long its caller waits.
 const DEADLINES_SINCE: u16 = 10;
 
+/// The first version in which the datagrams of subscriptions form sessions. An older node polls, and must be polled.
+pub const PUSHES_SINCE: u16 = 10;
+
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
 const STATE_WAITS: &str = "its state waits: ";
 

@@ -149,7 +149,7 @@ impl Oracle {
                 subscriber.since = clock;
                 subscriber.event_epoch = None;
             }
-            Seen::Waiting | Seen::Ended => {}
+            Seen::Private | Seen::Waiting | Seen::Ended => {}
         }
 
         Ok(())
@@ -319,7 +319,7 @@ impl Observer for Watcher {
             let got = match seen {
                 Seen::Event(position, event) => Some(format!("event {}, {}", position.number, format_encoded(event))),
                 Seen::Gap => Some("a gap".to_owned()),
-                Seen::Waiting | Seen::Ended => None,
+                Seen::Private | Seen::Waiting | Seen::Ended => None,
             };
             let who = lock(&world.subscriptions).subscribers.get(subscription).map(Subscriber::name);
             if let Some((got, who)) = got.zip(who) {

@@ -148,7 +148,9 @@ pub use shared::{Hub, OnBlocked};
 #[cfg(all(fuzzing, feature = "streams"))]
 pub use streams::fuzz::fuzz_datagrams;
 #[cfg(feature = "streams")]
-pub use streams::{EventId, EventIdError, Publisher, ReplyStream, StreamError, Streamed, Subscription, Update};
+pub use streams::{
+    EventId, EventIdError, Presence, Publisher, ReplyStream, StreamError, Streamed, SubscriberId, Subscription, Update,
+};
 
 /// The version of the `metrics` crate that nodes report to. A recorder built on another version receives nothing.
 #[cfg(feature = "metrics")]
@@ -188,5 +190,5 @@ pub mod prelude {
         Migration, Needs, Responder, ServeCause, SpecExt, StartCause, State, StopCause, TaskKey,
     };
     #[cfg(feature = "streams")]
-    pub use crate::{Publisher, Streamed, Update};
+    pub use crate::{Presence, Publisher, Streamed, SubscriberId, Update};
 }

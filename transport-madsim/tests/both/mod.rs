@@ -12,6 +12,7 @@ pub(crate) mod durable;
 mod families;
 mod hosts;
 pub(crate) mod ledger;
+mod presence;
 mod promises;
 #[cfg(tokio_unstable)]
 mod repeats;

@@ -8,7 +8,7 @@ use super::method::context_name;
 use super::{Errors, Kind, MacroKind, types};
 
 /// The callbacks that return a future, each with the number of its parameters before the context.
-const CALLBACKS: [(&str, usize); 7] = [
+const CALLBACKS: [(&str, usize); 9] = [
     ("begin_serving", 2),
     ("role_changed", 2),
     ("prepare_handover", 1),
@@ -16,6 +16,8 @@ const CALLBACKS: [(&str, usize); 7] = [
     ("merge", 2),
     ("stop", 2),
     ("watch_ended", 3),
+    ("subscriber_arrived", 3),
+    ("subscriber_departed", 3),
 ];
 /// The callbacks that count only with a parameter of this type. Existing kinds may have methods of these names.
 const TELLING_TYPES: [(&str, &str); 2] = [("begin_serving", "ServeCause"), ("watch_ended", "EndReason")];
@@ -30,7 +32,7 @@ impl Kind {
             errors.add(own, "the option `handover` writes this method: remove the method or the option");
         }
 
-        for item in &mut self.overrides {
+        for item in self.overrides.iter_mut().chain(&mut self.presence) {
             if let ImplItem::Fn(function) = item {
                 complete_signature(&mut function.sig);
             }
@@ -64,7 +66,7 @@ impl Kind {
         let name = function.sig.ident.to_string();
         let is_like = |callback: &&str| callback.contains('_') && name.starts_with(&callback[..callback.len() - 3]);
         let meant = CALLBACKS.into_iter().map(|(callback, _)| callback).find(is_like)?;
-        let items = self.block.items.iter().chain(&self.overrides);
+        let items = self.block.items.iter().chain(&self.overrides).chain(&self.presence);
         let mentions: usize = items
             .map(|item| item.to_token_stream().to_string().matches(&name).count())
             .sum();
@@ -73,7 +75,8 @@ impl Kind {
         let advice = match meant {
             _ if name != meant => format!("name it `{meant}`"),
             "watch_ended" => "take a `ChildId` and an `EndReason`".to_owned(),
-            _ => "add a `ServeCause`".to_owned(),
+            "begin_serving" => "add a `ServeCause`".to_owned(),
+            _ => "add a `type Subscriber`".to_owned(),
         };
         (!is_used && self.overridden(meant).is_none()).then(|| format!("the hub never calls `{name}`: {advice}"))
     }

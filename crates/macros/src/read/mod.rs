@@ -47,9 +47,10 @@ impl MacroKind {
     /// The kind's reference, and the names of its own methods, which would hide a typed method.
     pub(crate) fn reference(self) -> (&'static str, impl Iterator<Item = &'static str>) {
         let (reference, names) = match self {
-            Self::Child => {
-                ("ChildRef", "id pid with_timeout with_pid call cast cast_or_drop ask tell subscribe stream clone")
-            }
+            Self::Child => (
+                "ChildRef",
+                "id pid with_timeout with_pid call cast cast_or_drop ask tell subscribe subscribe_as stream clone",
+            ),
             Self::Durable => (
                 "DurableRef",
                 "id with_timeout for_request on_behalf_of existing call call_once call_strict query query_cached \
@@ -93,6 +94,8 @@ pub(crate) struct Kind {
     pub(crate) overrides: Vec<ImplItem>,
     /// The item `type Event`, or several under `cfg`.
     pub(crate) events: Vec<ImplItem>,
+    /// The items of `Presence`, if the block has a `type Subscriber`.
+    pub(crate) presence: Vec<ImplItem>,
 }
 
 impl Kind {
@@ -135,6 +138,7 @@ impl Kind {
             methods: Vec::new(),
             overrides: Vec::new(),
             events: Vec::new(),
+            presence: Vec::new(),
         };
 
         kind.options.reply = kind.options.reply.as_ref().map(|reply| kind.resolve_self(reply));
@@ -142,6 +146,7 @@ impl Kind {
             kind.add_item(item, errors);
         }
 
+        kind.take_presence();
         kind.check_clashes(errors);
         kind.check_overrides(errors);
         kind.complete_callbacks(errors);
@@ -165,6 +170,21 @@ impl Kind {
             (None, _) => {}
         }
         self.block.items.push(item);
+    }
+
+    /// Without a `type Subscriber`, methods with the names of its callbacks are the user's own.
+    fn take_presence(&mut self) {
+        let is_named =
+            |item: &ImplItem, names: &[&str]| name_of(item).is_some_and(|it| names.iter().any(|name| it == name));
+        let has_type = self
+            .block
+            .items
+            .iter()
+            .any(|item| matches!(item, ImplItem::Type(ty) if ty.ident == "Subscriber"));
+        if has_type && self.macro_kind == MacroKind::Child {
+            let names = ["Subscriber", "subscriber_arrived", "subscriber_departed"];
+            self.presence = self.block.items.extract_if(.., |item| is_named(item, &names)).collect();
+        }
     }
 
     /// Two methods under `cfg` clash only in a build that has both.

@@ -2,11 +2,12 @@
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
+use syn::ImplItem;
 use syn::spanned::Spanned;
 
 use super::enums::{Enums, tuple};
 use super::{allow_lints, invoke, signatures, with_child_error};
-use crate::read::{Kind, Method, Role};
+use crate::read::{Kind, Method, Role, cfg_attributes_of};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let ty = kind.ty();
@@ -28,6 +29,12 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         }
         None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
     };
+
+    let subscriber = kind.presence.iter().find(|item| matches!(item, ImplItem::Type(_)));
+    let conditions: Vec<_> = subscriber.into_iter().flat_map(cfg_attributes_of).collect();
+    let items = &kind.presence;
+    let accept_subscribers = subscriber.map(|_| quote!(#(#conditions)* __context.accept_subscribers();));
+    let presence = subscriber.map(|_| quote!(#(#conditions)* impl ::process_hub::Presence for #ty { #(#items)* }));
 
     let handover = super::handover::callbacks(kind);
     let event = super::show_event(kind);
@@ -53,6 +60,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                 #pattern: <Self as ::process_hub::Child>::Args,
                 __context: &mut ::process_hub::Context<Self>,
             ) -> ::core::result::Result<Self, ::process_hub::ChildError> {
+                #accept_subscribers
                 #started
             }
 
@@ -84,6 +92,8 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             #event
             #(#overrides)*
         }
+
+        #presence
     }
 }
 

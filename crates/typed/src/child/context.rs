@@ -40,7 +40,7 @@ use crate::shared::{Hub, Report};
 /// | [read a connection](#connections) | [`attach_stream`](Self::attach_stream) | [`attach_messages`](Self::attach_messages) if handling an item must `await`, and [`attach_task`](Self::attach_task) for a loop of your own |
 /// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, [`time_left`](Self::time_left) for the caller's timeout, and [`stream`](#method.stream) for a reply of many items |
 /// | [learn of another child's end](#watches) | [`watch`](Self::watch), which passes over moves | [`monitor`](Self::monitor) for one instance |
-/// | [share events](#publishing) | [`publish`](#method.publish), [`subscribe`](#method.subscribe) | |
+/// | [share events](#publishing) | [`publish`](#method.publish), [`subscribe`](#method.subscribe) | [`subscribers`](#method.subscribers) and [`send_to`](#method.send_to), if the child [knows its subscribers](crate::Presence) |
 /// | [end](#ending) | [`stop`](Self::stop) | [`fail`](Self::fail) after an error |
 #[cfg_attr(not(doctest), doc = include_str!("../examples/context.md"))]
 pub struct Context<C: Child> {

@@ -154,6 +154,40 @@ impl<C: Child> ChildRef<C> {
         crate::Subscription::begin(&self.hub, &self.id, None, self.timeout).await
     }
 
+    /// Like [`ChildRef::subscribe`], for a subscriber that the child [knows](crate::Presence) by `value`. Returns once
+    /// the subscriber has arrived, so the child handles a later call after that callback. Dropping the subscription
+    /// makes it depart.
+    ///
+    /// # Errors
+    /// When the value cannot be encoded, when no instance takes the subscriber within the timeout, or when this node has
+    /// left the hub.
+    pub async fn subscribe_as(&self, value: C::Subscriber) -> Result<crate::Subscription<C::Event>, CallError>
+    where
+        C: crate::Presence,
+    {
+        /// How often a waiting subscriber checks that its idle child has not been removed meanwhile.
+        const RESTART_PERIOD: Duration = Duration::from_millis(500);
+
+        let value = crate::child::codec::encode_named(&value, crate::streams::presence::MAX_VALUE)?;
+        let runtime = self.hub.runtime();
+        let deadline = runtime.now() + self.timeout;
+        let mut subscription = self.subscribe().await?;
+        subscription.connect(&self.hub, value);
+
+        let spec = self.resend.as_ref().and_then(|resend| resend.spec.as_ref());
+        loop {
+            if let Some(spec) = spec {
+                Box::pin(super::resend::restart::<C>(&self.hub, spec, deadline)).await?;
+            }
+
+            let left = deadline.since(runtime.now());
+            match subscription.arrival(&self.hub, left.min(RESTART_PERIOD)).await {
+                Err(CallError::Refused(_)) if left > RESTART_PERIOD => {}
+                arrival => return arrival.map(|()| subscription),
+            }
+        }
+    }
+
     /// [`ChildRef::ask`] for a message whose reply is [streamed](crate::Context::stream). The timeout does not limit
     /// the stream.
     ///

@@ -88,7 +88,7 @@ async fn pause(hub: &Hub, attempts: &mut Attempts, deadline: Time) -> bool {
 }
 
 /// Starts a child that an attempt has not found. Returns whether the child runs.
-async fn restart<C: Child>(hub: &Hub, spec: &ChildSpec, deadline: Time) -> Result<bool, CallError> {
+pub(super) async fn restart<C: Child>(hub: &Hub, spec: &ChildSpec, deadline: Time) -> Result<bool, CallError> {
     let timeout = deadline.since(hub.runtime().now());
     match hub.get_or_start_spec::<C>(spec.clone(), timeout).await {
         Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub).into()),

@@ -23,13 +23,19 @@ use crate::instance::timers::Timers;
 use crate::instance::watches::{WatchReport, Watches};
 use crate::runtime::wait::unless;
 use crate::runtime::{AnyRuntime, BoxFuture};
+#[cfg(feature = "streams")]
+use crate::streams::{Inbox, PublishGuard, presence::Roster};
 
 type Closure<C> = Box<dyn FnOnce(&mut C, &mut Context<C>) + Send>;
+pub(crate) type AsyncClosure<C> =
+    Box<dyn for<'a> FnOnce(&'a mut C, &'a mut Context<C>) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> + Send>;
 
 /// An event that an instance sends to itself. Only the message of a named timer follows the child to another instance.
 pub(crate) enum Event<C: Child> {
     Message(C::Message),
     Run(Closure<C>),
+    #[cfg_attr(not(feature = "streams"), expect(dead_code, reason = "only subscribers have such callbacks"))]
+    Await(AsyncClosure<C>),
     /// A spawned task has panicked.
     Panicked(SmolStr),
     WatchEnded(WatchReport),
@@ -48,9 +54,11 @@ pub(crate) struct Background<C: Child> {
     pub(crate) grace: Option<Box<Grace>>,
     pub(crate) deferral: Option<Box<MoveDeferral>>,
     #[cfg(feature = "streams")]
-    pub(crate) publishing: Option<crate::streams::PublishGuard>,
+    pub(crate) publishing: Option<PublishGuard>,
     #[cfg(feature = "streams")]
-    pub(crate) subscriptions: Option<Box<crate::streams::Subscriptions<C>>>,
+    pub(crate) inbox: Option<Box<Inbox<C>>>,
+    #[cfg(feature = "streams")]
+    pub(crate) roster: Option<Box<Roster>>,
     is_timers_turn: bool,
     is_sources_turn: bool,
 }
@@ -70,7 +78,9 @@ impl<C: Child> Default for Background<C> {
             #[cfg(feature = "streams")]
             publishing: None,
             #[cfg(feature = "streams")]
-            subscriptions: None,
+            inbox: None,
+            #[cfg(feature = "streams")]
+            roster: None,
             is_timers_turn: false,
             is_sources_turn: false,
         }
@@ -78,8 +88,28 @@ impl<C: Child> Default for Background<C> {
 }
 
 impl<C: Child> Background<C> {
-    /// Polls for the next event. The sources alternate with the timers and the spawned tasks.
+    /// Polls for the next event. The subscriptions alternate with all other events.
     pub(crate) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+        #[cfg(feature = "streams")]
+        if let Some(has_turn) = self.inbox.as_ref().map(|inbox| inbox.has_turn) {
+            for is_for_inbox in [has_turn, !has_turn] {
+                let polled = match &mut self.inbox {
+                    Some(inbox) if is_for_inbox => inbox.poll_event(cx),
+                    _ => self.poll_own_event(runtime, cx),
+                };
+                if let (Poll::Ready(_), Some(inbox)) = (&polled, &mut self.inbox) {
+                    inbox.has_turn = !is_for_inbox;
+                    return polled;
+                }
+            }
+            return Poll::Pending;
+        }
+
+        self.poll_own_event(runtime, cx)
+    }
+
+    /// The sources alternate with the timers and the spawned tasks.
+    fn poll_own_event(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
         for is_for_sources in [self.is_sources_turn, !self.is_sources_turn] {
             let polled = match &mut self.sources {
                 None => return self.poll_timers_and_tasks(runtime, cx),

@@ -69,7 +69,7 @@ impl Inheritance {
     }
 
     /// Runs before [`Child::accept_handover`].
-    pub(super) async fn prepare<C: Child>(&mut self, ctx: &mut Context<C>, hubs_until: Time) {
+    pub(super) async fn prepare<C: Child>(&mut self, ctx: &mut Context<C>, hubs_until: Time) -> Result<(), ChildError> {
         // A successor must subscribe again as it begins to serve, and has no handle of a publisher in a missing hub.
         // A watch needs no handle, and waits by itself.
         for hub in self.hubs_of_subscriptions() {
@@ -79,14 +79,15 @@ impl Inheritance {
         // The events of `accept_handover` follow the inherited ones.
         #[cfg(feature = "streams")]
         if let Some(published) = self.events.published.take() {
-            ctx.inherit_events(published);
+            ctx.inherit_events(published)?;
         }
+        Ok(())
     }
 
     #[cfg(feature = "streams")]
     fn hubs_of_subscriptions(&self) -> BTreeSet<HubId> {
         let open = self.events.subscriptions.iter().filter(|(_, entry)| entry.is_some());
-        open.map(|((hub, _), _)| hub.clone()).collect()
+        open.map(|(key, _)| key.0.clone()).collect()
     }
 
     #[cfg(not(feature = "streams"))]
@@ -123,7 +124,7 @@ fn held_watches<C: Child>(ctx: &Context<C>) -> Option<&Watches> {
 
 #[cfg(feature = "streams")]
 fn held_subscriptions<C: Child>(ctx: &Context<C>) -> Option<&crate::streams::Subscriptions<C>> {
-    ctx.background.as_ref()?.subscriptions.as_deref()
+    Some(&ctx.background.as_ref()?.inbox.as_ref()?.held)
 }
 
 /// A hub of the node that `own` is on.

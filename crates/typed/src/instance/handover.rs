@@ -142,7 +142,7 @@ async fn adopt<C: Child>(
         None => None,
     };
     if let Some(inheritance) = &mut inheritance {
-        inheritance.prepare(ctx, hubs_until).await;
+        inheritance.prepare(ctx, hubs_until).await?;
     }
 
     if has_state {

@@ -23,7 +23,10 @@ pub(super) fn set_timer<C: Child>(ctx: &mut Context<C>, mailbox: &Arc<Mailbox>) 
         }
 
         let owes_replies = ctx.deferred_replies().is_some_and(|deferred| deferred.owes_replies());
-        mailbox.count_idle_tick(owes_replies || ctx.has_work() || ctx.has_deadline());
+        let is_busy = owes_replies || ctx.has_work() || ctx.has_deadline();
+        #[cfg(feature = "streams")]
+        let is_busy = is_busy || ctx.has_subscribers();
+        mailbox.count_idle_tick(is_busy);
 
         if mailbox.is_idle() {
             super::report(ctx, ChildEvent::Idle);

@@ -88,7 +88,7 @@ use crate::child::codec;
 use crate::child::context::Context;
 use crate::child::unread;
 use crate::child::{Child, ChildError, StartCause, StopCause, truncated};
-use crate::instance::background::Event;
+use crate::instance::background::{AsyncClosure, Event};
 use crate::instance::beginning::Duty;
 use crate::instance::grace::AfterGrace;
 use crate::instance::mailbox::{Freeze, Mailbox, NextAction};
@@ -464,6 +464,7 @@ impl<C: Child> LiveInstance<C> {
                 let interruption = result.err().map(Interruption::Panicked);
                 Box::pin(ready(outcome(ctx, interruption)))
             }
+            Todo::Background(Event::Await(run)) => Box::pin(run_async(child, ctx, mailbox, run)),
             Todo::Background(Event::WatchEnded(end)) => Box::pin(watches::report(child, ctx, mailbox, end)),
             Todo::Background(Event::Panicked(text)) => {
                 Box::pin(ready(outcome(ctx, Some(Interruption::Panicked(text)))))
@@ -517,6 +518,11 @@ impl<C: Child> LiveInstance<C> {
             Todo::Inbox(NextAction::Killed) => Box::pin(ready(Outcome::Ended(ExitReason::Killed))),
         }
     }
+}
+
+async fn run_async<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, run: AsyncClosure<C>) -> Outcome {
+    let interruption = guarded(mailbox, async { run(child, ctx).await }).await.err();
+    outcome(ctx, interruption)
 }
 
 /// Runs [`Child::stop`], the last callback.

@@ -218,6 +218,7 @@ pub(super) async fn drain<C: Child>(
                 let cut = catch_panic(|| run(child, ctx)).err().map(Interruption::Panicked);
                 outcome(ctx, cut)
             }
+            Some(Event::Await(run)) => super::run_async(child, ctx, mailbox, run).await,
             Some(Event::Panicked(text)) => outcome(ctx, Some(Interruption::Panicked(text))),
             Some(Event::WatchEnded(end)) => super::watches::report(child, ctx, mailbox, end).await,
             None => Outcome::Done,

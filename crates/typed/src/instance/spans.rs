@@ -56,7 +56,7 @@ impl<C: Child> LiveInstance<C> {
     pub(super) fn callback_of(&mut self, todo: &Todo<C>) -> Option<Callback> {
         Some(match todo {
             Todo::Inbox(NextAction::Message(_)) | Todo::Background(Event::Message(_)) => Callback::Handle,
-            Todo::Background(Event::Run(_) | Event::WatchEnded(_)) => Callback::Run,
+            Todo::Background(Event::Run(_) | Event::Await(_) | Event::WatchEnded(_)) => Callback::Run,
             Todo::Inbox(NextAction::Begin(_)) if has_begin_serving::<C>() => Callback::Run,
             Todo::Inbox(NextAction::Role(..)) => Callback::RoleChanged,
             // After a grace, `prepare_handover` runs as `Todo::Prepare`.

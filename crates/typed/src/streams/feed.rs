@@ -1,152 +1,241 @@
-//! A feed is the task that gets one child's events to the subscribers on this node. It drives a follower (the state
-//! machine that fetches the events), and fills the ring buffer from which the subscribers read.
+//! A feed gets one child's events to the subscribers on this node, as a state machine. It turns the wishes of its
+//! follower into the requests of a session, and the answers into entries for its ring.
 
-use std::future::poll_fn;
-use std::sync::Arc;
-use std::task::Poll;
+use bytes::Bytes;
+use process_hub_core::Time;
+use process_hub_core::id::{NodeId, Pid};
 
-use process_hub_core::id::{ChildId, Pid};
-
-use super::follow::{Follower, Input, InstanceFollower, Output, REFETCH_PERIOD, StoredFollower};
-use super::lock;
-use super::port::{Mail, Port};
-use super::ring::{Chunk, Reader, Ring};
-use super::wire::{Address, Body, LOGS_PORT, Position, Topic};
-use crate::runtime::BoxFuture;
-use crate::shared::Hub;
-
-/// Reads from a child's store how far the child's events have advanced (its position); `None` if the read fails.
-pub(super) type ReadPosition = Box<dyn Fn() -> BoxFuture<Option<Position>> + Send>;
-
-/// Identifies a feed by the child whose instance has the events. If that child is only the host of a stored (durable)
-/// child, the topic names the stored child. The number is 0 for a shared feed, and the port of a private one.
-pub(super) type Key = (ChildId, Option<Topic>, u64);
+use super::connections::Connections;
+use super::follow::{Cursor, Follower, Input, Output};
+use super::ring::{Chunk, Entry};
+use super::wire::{Batch, Position, Request, SubscriberId, Topic};
 
 #[derive(Debug)]
-pub(super) struct FeedEntry {
-    pub(super) port: u64,
-    ring: Arc<Ring>,
+pub(super) enum FeedInput {
+    Follower(Input),
+    /// The session with the source's node has ended, and that node has forgotten the feed.
+    Reset,
+    Private {
+        epoch: u64,
+        id: SubscriberId,
+        batch: Batch,
+    },
+    Refusal {
+        epoch: u64,
+        id: SubscriberId,
+        reason: String,
+    },
+    Connect {
+        id: SubscriberId,
+        reader: u64,
+        value: Bytes,
+    },
+    Disconnect(SubscriberId),
 }
 
-/// Returns a reader of a child's feed of events, and starts the feed if this node has none. For a stored (durable)
-/// child, `check` is required: it reads the child's event position from the store.
-pub(super) fn join(hub: &Hub, key: Key, check: Option<ReadPosition>) -> Reader {
-    let mut feeds = lock(&hub.0.streams.feeds);
-    if let Some(listed) = feeds.get(&key) {
-        return listed.ring.reader();
-    }
-
-    let port = Port::open(hub);
-    let ring = Arc::<Ring>::default();
-    let reader = ring.reader();
-    feeds.insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
-    drop(feeds);
-
-    let (_, topic, _) = &key;
-    let follower: Box<dyn Follower> = match topic {
-        Some(topic) => Box::new(StoredFollower::new(topic.clone())),
-        None => Box::new(InstanceFollower::new()),
-    };
-    hub.runtime()
-        .spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, check)));
-    reader
+#[derive(Debug, Default)]
+pub(super) struct FeedOutput {
+    pub(super) requests: Vec<(NodeId, Request)>,
+    pub(super) entries: Vec<Entry>,
+    /// Whether to read the child's position from the store.
+    pub(super) wants_check: bool,
 }
 
-/// Starts a feed that no other subscriber joins. The feed runs until the reader is dropped.
-pub(super) fn start_private(hub: &Hub, child: ChildId, follower: Box<dyn Follower>) -> Reader {
-    let port = Port::open(hub);
-    let ring = Arc::<Ring>::default();
-    let key = (child, None, port.number());
-    let reader = ring.reader();
-    lock(&hub.0.streams.feeds).insert(key.clone(), FeedEntry { port: port.number(), ring: ring.clone() });
-    hub.runtime()
-        .spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, None)));
-    reader
+/// The log that a feed fetches.
+#[derive(Debug)]
+struct Source {
+    pid: Pid,
+    topic: Topic,
+    fetch: Fetch,
 }
 
-struct Feed {
-    hub: Hub,
-    key: Key,
-    port: Port,
-    ring: Arc<Ring>,
+/// What the source's node does for the feed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fetch {
+    /// Nothing certain. The follower repeats its fetch.
+    Lapsed,
+    /// It sends the events after this position as soon as it has any.
+    Open(Option<Position>),
+}
+
+pub(super) struct Feed {
+    port: u64,
+    follower: Box<dyn Follower>,
+    source: Option<Source>,
+    connections: Connections,
 }
 
 impl Feed {
-    async fn run(mut self, mut follower: Box<dyn Follower>, check: Option<ReadPosition>) {
-        let mut next = Some(self.locate());
-        let mut outputs = Vec::new();
-        let mut checking = None;
-        while let Some(input) = next {
-            let has_readers = self.retain_if_read();
-            if !has_readers {
-                break;
-            }
+    pub(super) fn new(port: u64, follower: Box<dyn Follower>) -> Self {
+        Self { port, follower, source: None, connections: Connections::new(port) }
+    }
 
-            let now = self.hub.runtime().now();
-            follower.step(now, input, &mut outputs);
-            for output in outputs.drain(..) {
-                match output {
-                    Output::Fetch(node, topic, after) => {
-                        self.port.send(&Address { node, port: LOGS_PORT }, Body::Fetch { topic, after });
-                    }
-                    Output::Check => checking = check.as_ref().map(|check| check()),
-                    Output::Events(before, events) => self.ring.push(Chunk::new(before, events)),
-                    Output::Gap => self.ring.push(Chunk::default()),
+    /// The node from which the feed fetches.
+    pub(super) fn node(&self) -> Option<&NodeId> {
+        self.source.as_ref().map(|source| &source.pid.node)
+    }
+
+    pub(super) fn cursor(&self) -> Option<&Cursor> {
+        self.follower.cursor()
+    }
+
+    /// The feed's cursor, if it reads the child's current instance. Two feeds that agree in it are interchangeable.
+    pub(super) fn settled_cursor(&self) -> Option<&Cursor> {
+        self.cursor().filter(|_| self.follower.is_settled())
+    }
+
+    /// Whether a further instance may need to learn of a departure.
+    pub(super) fn owes_departures(&self) -> bool {
+        self.connections.deadline().is_some()
+    }
+
+    /// When the feed next needs an `Input::Tick`. A feed at rest needs none.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        let has_lapsed = self.source.as_ref().is_some_and(|source| source.fetch == Fetch::Lapsed);
+        let refetch_at = has_lapsed.then(|| self.follower.refetch_at()).flatten();
+        [self.follower.deadline(), refetch_at, self.connections.deadline()]
+            .into_iter()
+            .flatten()
+            .min()
+    }
+
+    /// Notes that the source's node is polled: it answers a fetch at most once, and may lose it.
+    pub(super) fn lapse(&mut self) {
+        if let Some(source) = &mut self.source {
+            source.fetch = Fetch::Lapsed;
+        }
+    }
+
+    pub(super) fn step(&mut self, now: Time, input: FeedInput, output: &mut FeedOutput) {
+        let mut requests = Vec::new();
+        let input = self.apply(now, input, &mut requests, output);
+        self.send(requests, output);
+        self.connections.expire(now);
+
+        let mut wishes = Vec::new();
+        self.follower.step(now, input, &mut wishes);
+
+        let mut has_gap = false;
+        let mut fetch = None;
+        for wish in wishes {
+            match wish {
+                Output::Fetch(pid, topic, after) => fetch = Some((pid, topic, after)),
+                Output::Check => output.wants_check = true,
+                // The first of two gaps may be the ring's beginning, which no reader gets.
+                Output::Gap if has_gap => output.entries.push(Entry::Shared(Chunk::default())),
+                Output::Gap => has_gap = true,
+                Output::Events(before, events) => {
+                    self.reach(Some(before), std::mem::take(&mut has_gap), &mut output.entries);
+                    self.pass_events(before, events, &mut output.entries);
                 }
             }
+        }
+        let position = self.cursor().map(|(_, position)| *position);
+        self.reach(position, has_gap, &mut output.entries);
 
-            // Without a deadline, wake after `REFETCH_PERIOD` anyway, to check whether the feed still has readers.
-            let mut timer = self
-                .hub
-                .runtime()
-                .sleep_until(follower.deadline().unwrap_or(now + REFETCH_PERIOD));
-            next = poll_fn(|cx| {
-                if let Some(Poll::Ready(stored)) = checking.as_mut().map(|check| check.as_mut().poll(cx)) {
-                    checking = None;
-                    return Poll::Ready(Some(Input::Checked(stored)));
+        if self.source.as_ref().map(|source| &source.pid) != self.follower.source() {
+            self.leave(output);
+        }
+        if let Some((pid, topic, after)) = fetch {
+            self.fetch(pid, topic, after, output);
+        }
+        if let Some(position) = position {
+            let mut requests = Vec::new();
+            self.connections.claim(position, &mut requests);
+            self.send(requests, output);
+        }
+    }
+
+    /// Returns the follower's share of the input.
+    fn apply(&mut self, now: Time, input: FeedInput, requests: &mut Vec<Request>, output: &mut FeedOutput) -> Input {
+        match input {
+            FeedInput::Follower(input) => {
+                if let (Input::Batch(batch), Some(source)) = (&input, &mut self.source) {
+                    source.fetch = match source.fetch {
+                        Fetch::Open(after) if batch.keeps_standing(after) => Fetch::Open(Some(batch.after())),
+                        _ => Fetch::Lapsed,
+                    };
                 }
+                return input;
+            }
+            FeedInput::Reset => {
+                // Nothing needs to be taken back.
+                self.leave(&mut FeedOutput::default());
+                return Input::Refetch;
+            }
+            FeedInput::Private { epoch, id, batch } => self.connections.receive(epoch, id, batch),
+            FeedInput::Refusal { epoch, id, reason } => {
+                output.entries.extend(self.connections.refusal(epoch, id, reason));
+            }
+            FeedInput::Connect { id, reader, value } => self.connections.connect(id, reader, value, requests),
+            FeedInput::Disconnect(id) => self.connections.disconnect(now, id, requests),
+        }
 
-                match self.port.poll(cx) {
-                    Poll::Ready(mail) => Poll::Ready(mail.map(|mail| self.input(mail))),
-                    Poll::Pending => timer.as_mut().poll(cx).map(|()| Some(Input::Tick)),
-                }
-            })
-            .await;
+        Input::Tick
+    }
+
+    /// Adds all that lies before the event after `position`: perhaps a gap, and the held events on both sides of it.
+    fn reach(&mut self, position: Option<Position>, has_gap: bool, entries: &mut Vec<Entry>) {
+        if has_gap {
+            self.connections.note_gap();
+            if let Some(position) = position
+                && let Some(number) = position.number.checked_sub(1)
+            {
+                self.connections.release(Position { number, ..position }, entries);
+            }
+            entries.push(Entry::Shared(Chunk::default()));
+        }
+
+        if let Some(position) = position {
+            self.connections.release(position, entries);
         }
     }
 
-    fn input(&self, mail: Mail) -> Input {
-        match mail {
-            Mail::RegistryChanged => self.locate(),
-            Mail::Datagram(_, Body::Batch(batch)) => Input::Batch(batch),
-            Mail::Datagram(..) => Input::Tick,
+    /// Adds published events, and the held events that belong between them.
+    fn pass_events(&mut self, mut before: Position, events: Vec<Bytes>, entries: &mut Vec<Entry>) {
+        let mut events = events.into_iter();
+        while events.len() > 0 {
+            let until_held = self.connections.next_held(before.epoch).map(|follows| follows - before.number);
+            let count = until_held.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
+            let chunk = Chunk::new(before, events.by_ref().take(count).collect());
+
+            before = before.plus(chunk.events.len());
+            entries.push(Entry::Shared(chunk));
+            self.connections.release(before, entries);
         }
     }
 
-    fn locate(&self) -> Input {
-        let (child, topic, _) = &self.key;
-        let redirect = topic
-            .as_ref()
-            .and_then(|_| lock(&self.hub.0.streams.redirects).get(child).cloned());
-
-        match redirect.map(Pid::services).or_else(|| self.hub.0.view.pid(child)) {
-            None if topic.is_none() && self.hub.0.view.declared(child).is_some() => Input::Awaited,
-            pid => Input::Located(pid),
+    fn fetch(&mut self, pid: Pid, topic: Topic, after: Option<Position>, output: &mut FeedOutput) {
+        let fetch = Fetch::Open(after);
+        if self.source.as_ref().is_some_and(|source| source.fetch == fetch) {
+            return;
         }
+
+        let mut requests = Vec::new();
+        if let (None, Topic::Instance(epoch)) = (&self.source, &topic) {
+            self.connections.follow(*epoch, &mut requests);
+        }
+        requests.push(Request::Fetch { port: self.port, topic: topic.clone(), after });
+
+        self.source = Some(Source { pid, topic, fetch });
+        self.send(requests, output);
     }
 
-    /// Whether the feed has readers. If it has none, this also removes it from `feeds`, under the lock that [`join`]
-    /// takes, so that no new reader can join it.
-    fn retain_if_read(&self) -> bool {
-        self.ring.has_readers() || {
-            let mut feeds = lock(&self.hub.0.streams.feeds);
-            self.ring.has_readers() || feeds.remove(&self.key).is_none()
-        }
-    }
-}
+    /// Takes back all that the feed has asked of its source.
+    pub(super) fn leave(&mut self, output: &mut FeedOutput) {
+        let Some(source) = &self.source else { return };
+        let mut requests = vec![Request::Forget { port: self.port, topic: source.topic.clone() }];
+        self.connections.leave(&mut requests);
 
-impl Drop for Feed {
-    fn drop(&mut self) {
-        self.ring.close();
+        self.send(requests, output);
+        self.source = None;
+    }
+
+    fn send(&self, requests: Vec<Request>, output: &mut FeedOutput) {
+        if let Some(node) = self.node() {
+            output
+                .requests
+                .extend(requests.into_iter().map(|request| (node.clone(), request)));
+        }
     }
 }

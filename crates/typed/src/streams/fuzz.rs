@@ -8,10 +8,12 @@ use bytes::Bytes;
 use process_hub_core::Time;
 use process_hub_core::id::{Boot, NodeId, Pid};
 
-use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
-use super::logs::{Answers, Logs};
+use super::feed::{Feed, FeedInput, FeedOutput};
+use super::follow::{Follower, Input, InstanceFollower, StoredFollower};
+use super::outlet::Outlet;
 use super::reply::machine::{Receiver, Sender};
-use super::wire::{Address, Batch, Body, Datagram, Position, Topic};
+use super::ring::Entry;
+use super::wire::{Address, Batch, Body, Datagram, Position, Push, SubscriberId, Topic};
 use crate::child::codec;
 
 /// The epoch of the publisher, and of the stored record.
@@ -53,63 +55,91 @@ fn payload(number: u64) -> Bytes {
     number.to_string().into()
 }
 
-/// A log sends each event under its own number, and no fetch occupies it for ever.
+/// The outlet sends each event under its own number, and no peer occupies it for ever.
 fn publish(arrivals: &[Arrival]) {
-    let mut logs = Logs::default();
-    let mut answers = Answers::new();
+    let mut outlet = Outlet::default();
+    let mut sent = Vec::new();
     let mut published = 0;
+    outlet.seats.open(STREAM_EPOCH);
     for Arrival { now, event, from, body } in arrivals {
-        logs.sweep(*now);
+        if *event == 0 {
+            outlet.tick(*now);
+        }
         for _ in 0..*event {
-            published = logs.publish(*now, STREAM_EPOCH, Some(payload(published + 1)), &mut answers);
+            published = outlet.logs.publish(*now, STREAM_EPOCH, Some(payload(published + 1)));
         }
 
-        if let Body::Fetch { topic, after } = body {
-            answers.extend(
-                logs.fetch(*now, from.clone(), topic.clone(), *after)
-                    .map(|batch| (from.clone(), batch)),
-            );
+        match body.clone() {
+            Body::Fetch { topic, after } => outlet.receive_poll(from.clone(), topic, after),
+            Body::Requests(frame) => outlet.receive(*now, &from.node, frame),
+            _ => {}
         }
+        outlet.flush(&mut sent);
     }
 
-    for (_, Batch { before, events, .. }) in answers {
+    for Batch { before, events, .. } in sent.into_iter().flat_map(|(_, datagram)| batches(datagram.body)) {
         assert_eq!(events, Vec::from_iter((1..=events.len()).map(|at| payload(before.plus(at).number))));
     }
-    logs.sweep(arrivals.last().map_or(Time::ZERO, |last| last.now) + super::RETENTION);
-    assert!(logs.is_empty());
+
+    let end = arrivals.last().map_or(Time::ZERO, |last| last.now) + super::logs::RETENTION;
+    for _ in 0..3 * super::session::MAX_SILENT_TICKS {
+        outlet.tick(end);
+    }
+    assert!(outlet.is_empty());
 }
 
-/// Subscribers get consecutive events or a gap, and the follower never spins. `epoch` replaces [`STREAM_EPOCH`] in
-/// batches, because a fuzzer would not guess the epoch of an instance.
-fn follow(mut follower: impl Follower, stream_epoch: u64, arrivals: &[Arrival]) {
-    let mut next = None;
-    let mut outputs = Vec::new();
+/// The batches of published events in a datagram.
+fn batches(body: Body) -> Vec<Batch> {
+    let published = |push| if let Push::Batch { batch, .. } = push { Some(batch) } else { None };
+    match body {
+        Body::Batch(batch) => vec![batch],
+        Body::Pushes(frame) => frame.items.into_iter().filter_map(published).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Subscribers get consecutive events or a gap, and the feed never spins. `epoch` replaces [`STREAM_EPOCH`] in batches,
+/// because a fuzzer would not guess the epoch of an instance.
+fn follow(follower: impl Follower, stream_epoch: u64, arrivals: &[Arrival]) {
+    let mut feed = Feed::new(0, Box::new(follower));
+    let mut output = FeedOutput::default();
+    let connect = FeedInput::Connect { id: SubscriberId(0), reader: 0, value: Bytes::new() };
+    feed.step(Time::ZERO, connect, &mut output);
+
     for Arrival { now, event, from, body } in arrivals {
-        let mut inputs = vec![match event {
+        let mut inputs = vec![FeedInput::Follower(match event {
             0 => Input::Located(Some(pid(0))),
             1 => Input::Located((from.port > 0).then(|| pid(from.port))),
             2 => Input::Checked(Some(Position { epoch: stream_epoch, number: from.port })),
             _ => Input::Tick,
-        }];
+        })];
 
-        if let Body::Batch(mut batch) = body.clone() {
+        for mut batch in batches(body.clone()) {
             batch.before.epoch ^= STREAM_EPOCH ^ stream_epoch;
-            inputs.push(Input::Batch(batch));
+            inputs.push(FeedInput::Follower(Input::Batch(batch)));
+        }
+        match body.clone() {
+            Body::Reset { .. } => inputs.push(FeedInput::Reset),
+            Body::Pushes(frame) => inputs.extend(frame.items.into_iter().filter_map(|push| match push {
+                Push::Private { id, batch, .. } => Some(FeedInput::Private { epoch: stream_epoch, id, batch }),
+                _ => None,
+            })),
+            _ => {}
         }
 
         for input in inputs {
-            follower.step(*now, input, &mut outputs);
-            assert!(follower.deadline().is_none_or(|at| at > *now));
+            feed.step(*now, input, &mut output);
+            assert!(feed.deadline().is_none_or(|at| at > *now));
         }
     }
 
-    for output in outputs {
-        match output {
-            Output::Gap => next = None,
-            Output::Events(before, events) => {
-                assert_eq!(next.replace(before.plus(events.len())).unwrap_or(before), before);
-            }
-            Output::Fetch(..) | Output::Check => {}
+    let mut next = None;
+    for entry in output.entries {
+        let Entry::Shared(chunk) = entry else { continue };
+        if chunk.events.is_empty() {
+            next = None;
+        } else {
+            assert_eq!(next.replace(chunk.before.plus(chunk.events.len())).unwrap_or(chunk.before), chunk.before);
         }
     }
 }

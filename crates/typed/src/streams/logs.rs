@@ -1,7 +1,6 @@
-//! The publishers' side of subscriptions, as a state machine: the recent events of each child on this node, and the
-//! fetches that wait for more. A publisher never waits for a subscriber.
+//! The recent events of each child on this node, as a state machine. A publisher never waits for a subscriber.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,10 +8,9 @@ use process_hub_core::Time;
 use process_hub_core::id::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::wire::{Address, Batch, MAX_EVENT, Position, Topic};
+use super::wire::{Batch, MAX_EVENT, Position, Topic};
 
-/// How long a log keeps an event. A waiting fetch also expires after this time, unless the subscriber's node repeats
-/// it.
+/// How long a log keeps an event.
 pub(super) const RETENTION: Duration = Duration::from_secs(10);
 /// The most events that are buffered for one child, in the publisher's log or on a subscriber's node. `CAPACITY_BYTES`
 /// limits their total size.
@@ -67,8 +65,6 @@ impl Withheld {
     }
 }
 
-pub(super) type Answers = Vec<(Address, Batch)>;
-
 #[derive(Debug, Default)]
 pub(super) struct Logs {
     logs: BTreeMap<Topic, Log>,
@@ -79,6 +75,8 @@ pub(super) struct Logs {
     lineages: BTreeMap<u64, Lineage>,
     /// By epoch, for a successor until it serves, and for a predecessor from its snapshot until it resumes.
     withheld: BTreeMap<u64, Withheld>,
+    /// The logs that may have news for a fetch.
+    changed: BTreeSet<Topic>,
     bytes: usize,
 }
 
@@ -89,7 +87,8 @@ struct Log {
     events: VecDeque<(Bytes, Time)>,
     bytes: usize,
     has_ended: bool,
-    fetches: BTreeMap<Address, (Option<Position>, Time)>,
+    /// Whether the log outlasts the next sweep even without a head.
+    is_touched: bool,
 }
 
 impl Logs {
@@ -99,7 +98,7 @@ impl Logs {
 
     /// Adds an event of an instance, and returns its number. If `event` is `None`, skips a number, so that subscribers
     /// get a gap.
-    pub(super) fn publish(&mut self, now: Time, epoch: u64, event: Option<Bytes>, answers: &mut Answers) -> u64 {
+    pub(super) fn publish(&mut self, now: Time, epoch: u64, event: Option<Bytes>) -> u64 {
         if let Some(withheld) = self.withheld.get_mut(&epoch) {
             return withheld.publish(now, event);
         }
@@ -108,7 +107,7 @@ impl Logs {
         *last += 1;
         let number = *last;
         let added = u64::from(event.is_some());
-        self.append(now, Topic::Instance(epoch), Position { epoch, number: number - added }, event, answers);
+        self.append(now, Topic::Instance(epoch), Position { epoch, number: number - added }, event);
         number
     }
 
@@ -120,7 +119,7 @@ impl Logs {
     }
 
     /// Adds the withheld events of an instance to its log, and withholds no more.
-    pub(super) fn release(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
+    pub(super) fn release(&mut self, now: Time, epoch: u64) {
         let Some(Withheld { last_number, log }) = self.withheld.remove(&epoch) else { return };
         let former = self.last_numbers.insert(epoch, last_number);
         if former == Some(last_number) {
@@ -129,29 +128,52 @@ impl Logs {
 
         let before = Position { epoch, number: last_number - log.events.len() as u64 };
         let events = log.events.into_iter().map(|(event, _)| event);
-        self.append(now, Topic::Instance(epoch), before, events, answers);
+        self.append(now, Topic::Instance(epoch), before, events);
     }
 
-    /// Whether an instance has recent events or subscribers.
-    pub(super) fn contains(&self, epoch: u64) -> bool {
-        self.logs.contains_key(&Topic::Instance(epoch))
+    pub(super) fn is_withheld(&self, epoch: u64) -> bool {
+        self.withheld.contains_key(&epoch)
+    }
+
+    /// The number of an instance's last event, withheld or not.
+    pub(super) fn last_number(&self, epoch: u64) -> u64 {
+        let withheld = self.withheld.get(&epoch).map(|withheld| &withheld.last_number);
+        withheld.or(self.last_numbers.get(&epoch)).copied().unwrap_or(0)
+    }
+
+    pub(super) fn contains(&self, topic: &Topic) -> bool {
+        self.logs.contains_key(topic)
+    }
+
+    /// Makes sure that the topic has a log for a while, if only an empty one.
+    pub(super) fn touch(&mut self, topic: &Topic) {
+        self.logs.entry(topic.clone()).or_default().is_touched = true;
+    }
+
+    pub(super) fn recent(&self, topic: &Topic) -> Vec<Bytes> {
+        let events = self.logs.get(topic).into_iter().flat_map(|log| &log.events);
+        events.map(|(event, _)| event.clone()).collect()
+    }
+
+    pub(super) fn take_changed(&mut self) -> BTreeSet<Topic> {
+        std::mem::take(&mut self.changed)
     }
 
     /// Copies the log of an instance, which may yet resume. The caller must [end](Self::end) the instance later.
     pub(super) fn hand_over(&mut self, epoch: u64) -> History {
         let lineage = self.lineages.entry(epoch).or_default();
         lineage.successor = None;
+        let ancestors = lineage.ancestors.clone();
 
-        let events = self.logs.get(&Topic::Instance(epoch)).into_iter().flat_map(|log| &log.events);
         History {
-            ancestors: lineage.ancestors.clone(),
+            ancestors,
             head: Position { epoch, number: *self.last_numbers.entry(epoch).or_default() },
-            events: events.map(|(event, _)| event.clone()).collect(),
+            events: self.recent(&Topic::Instance(epoch)),
         }
     }
 
     /// Replaces the log of an instance that has not served yet with its predecessor's.
-    pub(super) fn inherit(&mut self, now: Time, epoch: u64, history: History, answers: &mut Answers) {
+    pub(super) fn inherit(&mut self, now: Time, epoch: u64, history: History) {
         let History { ancestors, head, events } = history;
         let ancestors = [head].into_iter().chain(ancestors).take(MAX_ANCESTORS).collect();
         self.lineages.insert(epoch, Lineage { ancestors, successor: None });
@@ -159,7 +181,7 @@ impl Logs {
         self.logs.entry(Topic::Instance(epoch)).or_default().head = None;
 
         let before = Position { epoch, number: head.number.saturating_sub(events.len() as u64) };
-        self.append(now, Topic::Instance(epoch), before, events, answers);
+        self.append(now, Topic::Instance(epoch), before, events);
     }
 
     pub(super) fn record_successor(&mut self, epoch: u64, successor: Pid) {
@@ -169,17 +191,11 @@ impl Logs {
     }
 
     /// Marks the log of an instance as ended, if that instance has published.
-    pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
+    pub(super) fn end(&mut self, now: Time, epoch: u64) {
         self.withheld.remove(&epoch);
         let Some(number) = self.last_numbers.remove(&epoch) else { return };
         self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;
-
-        let earlier = answers.len();
-        let successor = self.lineages.get(&epoch).and_then(|it| it.successor.clone());
-        self.append(now, Topic::Instance(epoch), Position { epoch, number }, None, answers);
-        for (_, last) in answers[earlier..].iter_mut().filter(|(_, batch)| batch.is_last) {
-            last.successor.clone_from(&successor);
-        }
+        self.append(now, Topic::Instance(epoch), Position { epoch, number }, None);
     }
 
     /// Adds events that follow the position `before`. If `before` is not the log's latest position, the log drops its
@@ -190,8 +206,8 @@ impl Logs {
         topic: Topic,
         before: Position,
         events: impl IntoIterator<Item = Bytes>,
-        answers: &mut Answers,
     ) {
+        self.changed.insert(topic.clone());
         let log = self.logs.entry(topic).or_default();
         self.bytes -= log.bytes;
         if log.head.is_none_or(|(head, _)| head != before) {
@@ -208,13 +224,6 @@ impl Logs {
         log.drop_while(|log| log.events.len() > added && log.is_over_capacity());
         self.bytes += log.bytes;
 
-        for (to, (after, at)) in std::mem::take(&mut log.fetches) {
-            match log.batch(before.plus(added), after) {
-                Some(batch) => answers.push((to, batch)),
-                None => drop(log.fetches.insert(to, (after, at))),
-            }
-        }
-
         if self.bytes > MAX_TOTAL_BYTES {
             self.make_room();
         }
@@ -230,13 +239,14 @@ impl Logs {
         }
     }
 
-    /// Answers a fetch, or keeps it until there is something to send.
-    pub(super) fn fetch(&mut self, now: Time, from: Address, topic: Topic, after: Option<Position>) -> Option<Batch> {
-        let of_instance = match topic {
+    /// The answer to a fetch; `None` while there is nothing to send.
+    pub(super) fn answer(&self, topic: &Topic, after: Option<Position>) -> Option<Batch> {
+        let of_instance = match *topic {
             Topic::Instance(epoch) => Some(Position { epoch, number: *self.last_numbers.get(&epoch).unwrap_or(&0) }),
-            Topic::Stored { .. } => None,
+            Topic::Stored { .. } | Topic::Subscriber { .. } => None,
         };
-        let log = self.logs.entry(topic).or_default();
+        let empty = Log::default();
+        let log = self.logs.get(topic).unwrap_or(&empty);
         let lineage = of_instance.and_then(|head| self.lineages.get(&head.epoch));
         let mut batch = log.head.map(|(head, _)| head).or(of_instance).and_then(|head| {
             let Some(foreign) = after.filter(|after| of_instance.is_some() && after.epoch != head.epoch) else {
@@ -253,11 +263,6 @@ impl Logs {
         if let Some(last) = batch.as_mut().filter(|batch| batch.is_last) {
             last.successor = lineage.and_then(|it| it.successor.clone());
         }
-        match batch {
-            Some(_) => log.fetches.remove(&from),
-            None => log.fetches.insert(from, (after, now)),
-        };
-
         batch
     }
 
@@ -274,8 +279,7 @@ impl Logs {
             if let (Topic::Instance(epoch), None, true) = (topic, log.head, log.has_ended) {
                 self.lineages.remove(epoch);
             }
-            log.fetches.retain(|_, (_, at)| !is_old(*at));
-            log.head.is_some() || !log.fetches.is_empty()
+            std::mem::take(&mut log.is_touched) || log.head.is_some()
         });
     }
 }

@@ -6,27 +6,41 @@
 //! | where | module | job |
 //! |---|---|---|
 //! | the child's node | `publish`, `logs` | numbers the event, and keeps it for a while |
-//! | each node with subscribers | `feed`, `follow` | fetches it once, and finds gaps |
+//! | | `outlet` | pushes it to each node that has fetched the child's events |
+//! | between two nodes | `session` | carries all their subscriptions, in order and on credit |
+//! | each node with subscribers | `intake`, `feeds` | passes it to the child's feed |
+//! | | `feed`, `follow` | follows the child, and finds gaps |
 //! | | `ring`, `subscription` | decodes it once, and hands it to each subscriber |
 //! | | `replay` | fills a subscriber's gaps from the store |
 //! | | `inbox` | hands it to a subscribing child |
-//! | a move | `handover` | carries a child's recent events, and its place in each subscription |
+//! | a move | `handover` | carries a child's recent events, its subscribers, and its place in each subscription |
 //!
-//! `logs`, `follow` and `replay` are state machines without clock or task.
+//! A subscriber that the child knows takes the same path with a log of its own. `presence` and `seats` are the child's
+//! side of it, and `connections` the subscriber's.
+//!
+//! One task, the `pump`, runs both sides for a hub. All decisions lie in state machines without clock or task.
 
+mod connections;
 mod feed;
+mod feeds;
 mod follow;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod handover;
 mod inbox;
+mod intake;
 mod logs;
 pub(crate) mod observer;
+mod outlet;
 mod port;
+pub(crate) mod presence;
 mod publish;
+mod pump;
 mod replay;
 mod reply;
 mod ring;
+mod seats;
+mod session;
 pub(crate) mod subscription;
 #[cfg(test)]
 mod tests;
@@ -38,19 +52,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use process_hub_core::Time;
 use process_hub_core::id::{ChildId, NodeId};
 
+use self::feeds::Directory;
 pub(crate) use self::handover::CarriedEvents;
-pub(crate) use self::inbox::Subscriptions;
-use self::logs::{Answers, Logs, RETENTION};
+pub(crate) use self::inbox::{Inbox, Subscriptions};
 use self::observer::Observer;
+use self::outlet::Outlet;
+use self::port::Ports;
 pub(crate) use self::port::receive;
-use self::port::{Mail, Ports};
+pub use self::presence::Presence;
 pub(crate) use self::publish::PublishGuard;
 pub use self::publish::Publisher;
+use self::pump::{Mail, PumpHandle};
 pub use self::replay::{EventId, EventIdError};
 pub use self::reply::{ReplyStream, StreamError, Streamed};
 pub use self::subscription::{Subscription, Update};
-use self::wire::{Body, LOGS_PORT};
-pub use self::wire::{MAX_EVENT, Position};
+pub use self::wire::{MAX_EVENT, Position, SubscriberId};
 use crate::child::resources::Resources;
 use crate::shared::Hub;
 
@@ -60,11 +76,11 @@ fn lock<T: ?Sized>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The streams of one hub on this node. `feeds` is locked before `ports`.
+/// The streams of one hub on this node. `directory` is locked before any ring.
 pub(crate) struct Streams {
-    /// The logs of recent events, and whether the task that removes old events from them is running.
-    logs: Mutex<(Logs, bool)>,
-    feeds: Mutex<BTreeMap<feed::Key, feed::FeedEntry>>,
+    outlet: Mutex<Outlet>,
+    directory: Mutex<Directory>,
+    pump: Arc<PumpHandle>,
     ports: Mutex<Ports>,
     /// The nodes that publish the events of stored children in place of the child that hosts them.
     redirects: Mutex<BTreeMap<ChildId, NodeId>>,
@@ -78,62 +94,45 @@ impl Streams {
             .ok()
             .map(|observer| Arc::clone(&*observer));
         Self {
-            logs: Mutex::default(),
-            feeds: Mutex::default(),
+            outlet: Mutex::default(),
+            directory: Mutex::default(),
+            pump: PumpHandle::new(),
             ports: Mutex::default(),
             redirects: Mutex::default(),
             observer,
         }
     }
 
-    /// Wakes the feeds that follow `child`, or all feeds if `child` is `None`. Call it after the registry change has
-    /// become visible to readers.
+    /// Reports that `child` may have another instance now, or that the members have changed if `child` is `None`. Call
+    /// it after the change has become visible to readers.
     pub(crate) fn registry_changed(&self, child: Option<&ChildId>) {
-        let feeds = lock(&self.feeds);
-        if feeds.is_empty() {
+        if !self.pump.has_started() {
             return;
         }
 
-        let from = child.map_or_else(|| feeds.range(..), |child| feeds.range((child.clone(), None, 0)..));
-        for (_, feed) in from.take_while(|((id, ..), _)| child.is_none_or(|child| child == id)) {
-            lock(&self.ports).deliver(feed.port, Mail::RegistryChanged);
+        if child.is_none() || lock(&self.directory).following(child).next().is_some() {
+            self.pump.send(Mail::RegistryChanged(child.cloned()));
         }
+    }
+
+    /// How many subscriptions are open on this node, and how many gaps they have had in all.
+    #[cfg(feature = "metrics")]
+    pub(crate) fn counts(&self) -> (usize, u64) {
+        use std::sync::atomic::Ordering::Relaxed;
+
+        (self.pump.readers.load(Relaxed), self.pump.gaps.load(Relaxed))
     }
 
     /// Ends all subscriptions and streamed replies, because the hub has ended.
     pub(crate) fn close(&self) {
+        self.pump.close();
         lock(&self.ports).close();
     }
 }
 
-/// Applies `change` to the event logs, then answers the waiting fetches that the change has satisfied.
-fn with_logs<T>(hub: &Hub, change: impl FnOnce(&mut Logs, Time, &mut Answers) -> T) -> T {
-    let mut answers = Answers::new();
-    let mut logs = lock(&hub.0.streams.logs);
-    let result = change(&mut logs.0, hub.runtime().now(), &mut answers);
-    let is_swept = std::mem::replace(&mut logs.1, true);
-    drop(logs);
-
-    if !is_swept && hub.is_alive() {
-        hub.runtime().spawn(Box::pin(sweep(hub.clone())));
-    }
-    for (to, batch) in answers {
-        port::send(hub, LOGS_PORT, &to, Body::Batch(batch));
-    }
-
+/// Applies `change` to the publishers' side, and lets the pump send the result.
+fn with_outlet<T>(hub: &Hub, change: impl FnOnce(&mut Outlet, Time) -> T) -> T {
+    let result = change(&mut lock(&hub.0.streams.outlet), hub.runtime().now());
+    pump::flush(hub);
     result
-}
-
-/// Drops old events until the logs are empty.
-async fn sweep(hub: Hub) {
-    while hub.is_alive() {
-        hub.runtime().sleep_until(hub.runtime().now() + RETENTION / 4).await;
-        let (logs, is_swept) = &mut *lock(&hub.0.streams.logs);
-        logs.sweep(hub.runtime().now());
-
-        if logs.is_empty() {
-            *is_swept = false;
-            return;
-        }
-    }
 }

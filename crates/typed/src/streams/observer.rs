@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use process_hub_core::id::ChildId;
 
-use super::Position;
+use super::{Position, SubscriberId};
 
 /// Sees the events of instances, and everything that subscribers get. A hub finds it among its resources, as an
 /// `Arc<dyn Observer>`.
@@ -12,6 +12,8 @@ pub trait Observer: Send + Sync {
     fn published(&self, child: &ChildId, position: Position, event: &Bytes);
     /// The instance with this epoch has inherited the events up to `from`, in place of any that it has published.
     fn continued(&self, _child: &ChildId, _from: Position, _epoch: u64) {}
+    /// An instance has sent `event` to one subscriber.
+    fn sent(&self, _to: SubscriberId, _event: &Bytes) {}
     /// A subscription has begun. `kind` is set for a stored (durable) child. Returns a number that identifies the
     /// subscription in calls to [`Observer::polled`].
     fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64;
@@ -24,6 +26,8 @@ pub trait Observer: Send + Sync {
 pub enum Seen<'a> {
     /// An event, with the position right after it.
     Event(Position, &'a Bytes),
+    /// An event for this subscriber alone.
+    Private,
     /// A gap: the subscriber may have missed events.
     Gap,
     /// No update yet: the subscriber waits.

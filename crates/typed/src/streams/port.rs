@@ -8,16 +8,14 @@ use process_hub_core::config::limits;
 use process_hub_core::id::NodeId;
 use tokio::sync::mpsc;
 
-use super::lock;
-use super::wire::{Address, Body, Datagram, LOGS_PORT};
+use super::wire::{Address, Body, Datagram};
+use super::{lock, pump};
 use crate::child::codec;
 use crate::shared::{Command, Hub};
 
 #[derive(Debug)]
 pub(super) enum Mail {
     Datagram(Address, Body),
-    /// The child that a feed follows may have a different instance now.
-    RegistryChanged,
 }
 
 /// The open ports. The channels need no bound, because a peer sends only when it is asked, or every few seconds.
@@ -86,12 +84,17 @@ pub(super) fn send(hub: &Hub, from: u64, to: &Address, body: Body) {
         return handle(hub, to.node.clone(), datagram);
     }
 
-    let Ok(payload) = codec::encode_named(&datagram, limits::PAYLOAD) else { return };
-    let command = Command::Datagram { hub: hub.id().clone(), to: to.node.clone(), payload };
+    let Some(command) = command(hub, to.node.clone(), &datagram) else { return };
     if let Err(mpsc::error::TrySendError::Full(command)) = hub.commands().try_send(command) {
         let commands = hub.commands().clone();
         hub.runtime().spawn(Box::pin(async move { drop(commands.send(command).await) }));
     }
+}
+
+/// The command that makes the driver send a datagram; `None` if it is too large.
+pub(super) fn command(hub: &Hub, to: NodeId, datagram: &Datagram) -> Option<Command> {
+    let payload = codec::encode_named(datagram, limits::PAYLOAD).ok()?;
+    Some(Command::Datagram { hub: hub.id().clone(), to, payload })
 }
 
 /// Handles a datagram from another node.
@@ -102,17 +105,16 @@ pub(crate) fn receive(hub: &Hub, from: NodeId, payload: &Bytes) {
     }
 }
 
-fn handle(hub: &Hub, node: NodeId, Datagram { from, to, body }: Datagram) {
-    let from = Address { node, port: from };
-    if let (LOGS_PORT, Body::Fetch { topic, after }) = (to, &body) {
-        return super::with_logs(hub, |logs, now, answers| {
-            answers.extend(logs.fetch(now, from.clone(), topic.clone(), *after).map(|batch| (from, batch)));
-        });
-    }
-    if let Body::Continued { epoch, by } = body {
-        return super::with_logs(hub, |logs, _, _| logs.record_successor(epoch, by));
-    }
+fn handle(hub: &Hub, node: NodeId, datagram: Datagram) {
+    let Datagram { from, to, body } = match datagram.body {
+        Body::Fetch { .. } | Body::Batch(_) | Body::Requests(_) | Body::Pushes(_) | Body::Reset { .. } => {
+            return pump::send(hub, pump::Mail::Datagram(node, datagram));
+        }
+        Body::Continued { epoch, by } => return lock(&hub.0.streams.outlet).logs.record_successor(epoch, by),
+        _ => datagram,
+    };
 
+    let from = Address { node, port: from };
     let is_pull = matches!(body, Body::Pull { .. });
     let is_open = lock(&hub.0.streams.ports).deliver(to, Mail::Datagram(from.clone(), body));
     if is_pull && !is_open {

@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::wire::{MAX_EVENT, Position, Topic};
-use super::with_logs;
+use super::with_outlet;
 use crate::child::Child;
 use crate::child::codec::{self, CodecError};
 use crate::child::context::Context;
@@ -69,9 +69,10 @@ pub(crate) struct PublishGuard {
 
 impl Drop for PublishGuard {
     fn drop(&mut self) {
-        if self.hub.is_alive() {
-            with_logs(&self.hub, |logs, now, answers| logs.end(now, self.stream_epoch, answers));
-        }
+        with_outlet(&self.hub, |outlet, now| {
+            outlet.seats.close(self.stream_epoch);
+            outlet.logs.end(now, self.stream_epoch);
+        });
     }
 }
 
@@ -89,7 +90,7 @@ impl<C: Child> Context<C> {
         let event = codec::encode_named(event, MAX_EVENT)?;
         let epoch = self.stream_epoch();
         let observed = self.hub().0.streams.observer.as_ref().map(|observer| (observer, event.clone()));
-        let number = with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, Some(event), answers));
+        let number = with_outlet(self.hub(), |outlet, now| outlet.logs.publish(now, epoch, Some(event)));
         if let Some((observer, event)) = observed {
             observer.published(self.id(), Position { epoch, number }, &event);
         }
@@ -101,7 +102,7 @@ impl<C: Child> Context<C> {
     /// they could see.
     pub(crate) fn publish_gap(&mut self) {
         let epoch = self.stream_epoch();
-        with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, None, answers));
+        with_outlet(self.hub(), |outlet, now| outlet.logs.publish(now, epoch, None));
     }
 
     pub(super) fn stream_epoch(&mut self) -> u64 {
@@ -123,6 +124,6 @@ impl Layer {
     /// least a minute. If `events` is empty, this only reports the stored position.
     pub fn publish(&self, kind: &str, id: ChildId, before: Position, events: Vec<Bytes>) {
         let topic = Topic::Stored { kind: kind.into(), id };
-        with_logs(self.hub(), |logs, now, answers| logs.append(now, topic, before, events, answers));
+        with_outlet(self.hub(), |outlet, now| outlet.logs.append(now, topic, before, events));
     }
 }

@@ -15,13 +15,13 @@ use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::request::CallError as Refusal;
 use serde::de::DeserializeOwned;
 
-use super::feed::{self, ReadPosition};
+use super::feeds::{self, ReadPosition};
 use super::lock;
 use super::observer::{Observer, Seen};
 use super::replay::{EventId, Replay, Verdict};
 use super::ring::{Chunk, Event, Reader};
-use super::wire::{Position, Topic};
-use crate::child::codec::{self, CodecError};
+use super::wire::{Position, SubscriberId, Topic};
+use crate::child::codec::CodecError;
 use crate::layer::{Layer, Task};
 use crate::shared::Hub;
 use crate::shared::error::{CallError, Closed};
@@ -30,6 +30,7 @@ use crate::shared::error::{CallError, Closed};
 #[derive(Debug, PartialEq, Eq)]
 pub enum Update<E> {
     /// An event with its number. It directly follows the previous event, unless a `Gap` was delivered between the two.
+    /// An event of [`send_to`](crate::Context::send_to) has the number of the last published event.
     Event(u64, Arc<E>),
     /// Events may have been missed, or the child has lost its state or has ended. The subscriber should read the
     /// child's state again. Later events follow without loss, though that state may already include some of them.
@@ -55,6 +56,7 @@ impl<E> Clone for Update<E> {
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E> {
     child: ChildId,
+    id: Option<SubscriberId>,
     reader: Reader,
     /// The chunk that is being read, and the index of its next event.
     current: Option<(Arc<Chunk>, usize)>,
@@ -103,7 +105,7 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
     ) -> Result<Self, CallError> {
         let (kind, child) = stored.as_ref().map_or((None, route), |(kind, id, _)| (Some(*kind), *id));
         let topic = kind.map(|kind| Topic::Stored { kind: kind.into(), id: child.clone() });
-        let reader = feed::join(hub, (route.clone(), topic, 0), stored.map(|(.., check)| check));
+        let reader = feeds::join(hub, route.clone(), topic.zip(stored.map(|(.., check)| check)));
         let has_begun = Layer::of(hub).within(timeout, poll_fn(|cx| reader.poll_begun(cx))).await;
         if !has_begun.ok_or_else(|| Refusal::Timeout(child.clone()))? || !hub.is_alive() {
             return Err(Closed.into());
@@ -118,6 +120,7 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
 
         Ok(Self {
             child: child.clone(),
+            id: None,
             reader,
             current: None,
             position: None,
@@ -126,6 +129,33 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
             observed,
             event: PhantomData,
         })
+    }
+
+    /// Asks the child to list this subscriber with `value`.
+    pub(crate) fn connect(&mut self, hub: &Hub, value: Bytes) {
+        let id = SubscriberId(super::pump::new_id(hub));
+        self.id = Some(id);
+        self.reader.connect(id, value);
+    }
+
+    /// Waits until the child has listed this subscriber. At the timeout, the error has the last refusal, if any.
+    pub(crate) async fn arrival(&self, hub: &Hub, timeout: Duration) -> Result<(), CallError> {
+        let reader = &self.reader;
+        match Layer::of(hub).within(timeout, poll_fn(|cx| reader.poll_arrived(cx))).await {
+            Some(true) => Ok(()),
+            Some(false) => Err(Closed.into()),
+            None => Err(CallError::Refused(match reader.refusal() {
+                Some(reason) => Refusal::Failed(self.child.clone(), reason.into()),
+                None => Refusal::Timeout(self.child.clone()),
+            })),
+        }
+    }
+
+    /// The id under which the child knows this subscriber; `None` unless it comes from
+    /// [`subscribe_as`](crate::ChildRef::subscribe_as). Pass it in a call to let the child answer this subscriber alone.
+    #[must_use]
+    pub fn subscriber_id(&self) -> Option<SubscriberId> {
+        self.id
     }
 
     /// The next update; `None` once this node has left the hub. Dropping the future loses nothing.
@@ -167,13 +197,17 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
                 return Poll::Ready(Some(Update::Gap));
             }
         };
-        let position = chunk.before.plus(index + 1);
+        let position = chunk.position(index);
         self.position = Some(position);
 
         // An empty event stands for a gap.
         let event = chunk.events.get(index).filter(|event| !event.bytes.is_empty());
         let read = event.and_then(|event| Some((self.read(event)?, &event.bytes)));
-        self.observe(read.as_ref().map_or(Seen::Gap, |(_, bytes)| Seen::Event(position, bytes)));
+        match &read {
+            Some(_) if chunk.is_private => self.observe(Seen::Private),
+            Some((_, bytes)) => self.observe(Seen::Event(position, bytes)),
+            None => self.observe(Seen::Gap),
+        }
 
         let update = read.map_or(Update::Gap, |(event, _)| Update::Event(position.number, event));
         self.current = (index + 1 < chunk.events.len()).then_some((chunk, index + 1));
@@ -181,12 +215,7 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
     }
 
     fn read(&mut self, event: &Event) -> Option<Arc<E>> {
-        if let Some(decoded) = event.decoded.get().and_then(|decoded| decoded.clone().downcast().ok()) {
-            return Some(decoded);
-        }
-        let decoded = Arc::new(codec::decode::<E>(&event.bytes).inspect_err(|error| self.warn(error)).ok()?);
-        event.decoded.get_or_init(|| decoded.clone());
-        Some(decoded)
+        event.decode().inspect_err(|error| self.warn(error)).ok()
     }
 
     fn warn(&mut self, error: &CodecError) {

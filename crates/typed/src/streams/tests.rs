@@ -8,9 +8,9 @@ use proptest::test_runner::RngSeed;
 
 use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
 use super::fuzz::{STREAM_EPOCH, fuzz_datagrams};
-use super::logs::CAPACITY;
-use super::ring::{Chunk, Ring};
-use super::wire::{Address, Batch, Datagram, Part, Topic};
+use super::logs::{CAPACITY, Logs, RETENTION};
+use super::ring::{Chunk, Entry, Ring};
+use super::wire::{Batch, Body, Datagram, Frame, LOGS_PORT, Part, Push, Request, Topic, join_private};
 use super::*;
 
 fn node() -> NodeId {
@@ -41,7 +41,8 @@ fn room() -> Topic {
 fn step(follower: &mut impl Follower, millis: u64, input: Input) -> Vec<Output> {
     let mut outputs = Vec::new();
     follower.step(Time::from_millis(millis), input, &mut outputs);
-    assert!(follower.deadline().is_none_or(|at| at > Time::from_millis(millis)), "no work is left over");
+    let deadlines = [follower.deadline(), follower.refetch_at()];
+    assert!(deadlines.iter().flatten().all(|at| *at > Time::from_millis(millis)), "no work is left over");
     outputs.retain(|output| matches!(output, Output::Gap | Output::Events(..)));
     outputs
 }
@@ -90,14 +91,14 @@ fn a_replaced_record_is_a_gap_but_the_first_events_are_not() {
 #[test]
 fn the_first_events_arrive_even_if_the_store_reports_them_before_their_node() {
     let mut logs = Logs::default();
-    let answers = &mut Answers::new();
     let follower = &mut stored_at(at(0, 0));
-    assert_eq!(logs.fetch(Time::ZERO, Address { node: node(), port: 9 }, room(), Some(at(0, 0))), None);
+    assert_eq!(logs.answer(&room(), Some(at(0, 0))), None);
 
     step(follower, 10_000, Input::Tick);
-    logs.append(Time::ZERO, room(), at(7, 0), events(2), answers);
+    logs.append(Time::ZERO, room(), at(7, 0), events(2));
     assert_eq!(step(follower, 10_001, Input::Checked(Some(at(7, 2)))), []);
-    assert_eq!(step(follower, 10_002, Input::Batch(answers.remove(0).1)), [Output::Events(at(7, 0), events(2))]);
+    let answer = logs.answer(&room(), Some(at(0, 0))).unwrap();
+    assert_eq!(step(follower, 10_002, Input::Batch(answer)), [Output::Events(at(7, 0), events(2))]);
 }
 
 #[test]
@@ -132,13 +133,11 @@ fn a_slow_answer_to_the_first_fetch_causes_no_second_gap() {
 #[test]
 fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
     let mut logs = Logs::default();
-    let answers = &mut Answers::new();
-    let from = Address { node: node(), port: 9 };
     let [first, lost, second, third] = [1, 2, 3, 4].map(|sequence| Position::start_of(&pid(sequence)).epoch);
     for (old, new) in [(first, lost), (first, second), (second, third)] {
-        logs.publish(Time::ZERO, old, Some("e".into()), answers);
+        logs.publish(Time::ZERO, old, Some("e".into()));
         let history = logs.hand_over(old);
-        logs.inherit(Time::ZERO, new, history, answers);
+        logs.inherit(Time::ZERO, new, history);
     }
 
     for (sequence, position, expected) in [
@@ -153,9 +152,7 @@ fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
         assert_eq!(step(follower, 20_000, Input::Tick), []);
         assert_eq!(step(follower, 20_001, Input::Located(Some(pid(4)))), []);
 
-        let answer = logs
-            .fetch(Time::ZERO, from.clone(), Topic::Instance(third), Some(position))
-            .unwrap();
+        let answer = logs.answer(&Topic::Instance(third), Some(position)).unwrap();
         assert_eq!(step(follower, 20_002, Input::Batch(answer.clone())), expected);
         assert_eq!(step(follower, 20_003, Input::Batch(answer)), []);
     }
@@ -165,18 +162,16 @@ fn a_later_instance_continues_only_the_events_that_it_has_inherited() {
 fn withheld_events_are_bounded_and_go_out_only_on_release() {
     for (count, before, sent) in [(2, 1, 2), (CAPACITY + 5, 6, 1_024)] {
         let mut logs = Logs::default();
-        let answers = &mut Answers::new();
-        logs.publish(Time::ZERO, 7, Some("e".into()), answers);
-        logs.fetch(Time::ZERO, Address { node: node(), port: 9 }, Topic::Instance(7), Some(at(7, 1)));
+        logs.publish(Time::ZERO, 7, Some("e".into()));
 
         logs.withhold(7);
         for number in 2..2 + count as u64 {
-            assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into()), answers), number);
+            assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into())), number);
         }
-        assert_eq!(answers.len(), 0);
+        assert_eq!(logs.answer(&Topic::Instance(7), Some(at(7, 1))), None);
 
-        logs.release(Time::ZERO, 7, answers);
-        let (_, batch) = answers.remove(0);
+        logs.release(Time::ZERO, 7);
+        let batch = logs.answer(&Topic::Instance(7), Some(at(7, 1))).unwrap();
         assert_eq!((batch.before, batch.events.len()), (at(7, before), sent));
     }
 }
@@ -197,52 +192,43 @@ fn a_follower_waits_longer_for_an_instance_if_it_has_the_last_events() {
 #[test]
 fn logs_are_bounded_and_forget_idle_children() {
     let mut logs = Logs::default();
-    let answers = &mut Answers::new();
-    let from = Address { node: node(), port: 9 };
     for _ in 0..2 * CAPACITY {
-        _ = logs.publish(Time::ZERO, 7, Some("e".into()), answers);
+        _ = logs.publish(Time::ZERO, 7, Some("e".into()));
     }
 
-    let oldest = logs
-        .fetch(Time::ZERO, from.clone(), Topic::Instance(7), Some(at(7, 0)))
-        .unwrap();
+    let oldest = logs.answer(&Topic::Instance(7), Some(at(7, 0))).unwrap();
     assert_eq!((oldest.before, oldest.events.len()), (at(7, CAPACITY as u64), 1_024));
-    assert_eq!(logs.fetch(Time::ZERO, from.clone(), room(), Some(at(0, 0))), None);
+    assert_eq!(logs.answer(&room(), Some(at(0, 0))), None);
 
     logs.sweep(Time::ZERO + RETENTION);
     assert!(logs.is_empty());
-    let late = logs
-        .fetch(Time::ZERO + RETENTION, from, Topic::Instance(7), Some(at(7, 0)))
-        .unwrap();
+    let late = logs.answer(&Topic::Instance(7), Some(at(7, 0))).unwrap();
     assert_eq!((late.before, late.events.len()), (at(7, 2 * CAPACITY as u64), 0));
 }
 
 #[test]
 fn large_logs_make_room_for_a_small_one() {
     let mut logs = Logs::default();
-    let answers = &mut Answers::new();
-    let from = Address { node: node(), port: 9 };
     let large = Bytes::from(vec![0; 240_000]);
     for round in 0..50 {
         for epoch in 100..400 {
-            _ = logs.publish(Time::ZERO, epoch, Some(large.clone()), answers);
+            _ = logs.publish(Time::ZERO, epoch, Some(large.clone()));
         }
-        assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into()), answers), round + 1);
+        assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into())), round + 1);
     }
 
-    let batch = logs.fetch(Time::ZERO, from, Topic::Instance(7), Some(at(7, 0))).unwrap();
+    let batch = logs.answer(&Topic::Instance(7), Some(at(7, 0))).unwrap();
     assert_eq!((batch.before, batch.events.len()), (at(7, 0), 50));
 }
 
 #[test]
 fn the_ring_frees_a_chunk_when_its_last_reader_has_read_it_or_gone() {
-    let ring = Arc::<Ring>::default();
+    let ring = Ring::new(1, PumpHandle::new());
     let cx = Context::from_waker(Waker::noop());
     let mut first = ring.reader();
     let second = ring.reader();
 
-    ring.push(Chunk::default());
-    ring.push(Chunk::new(at(7, 0), events(1)));
+    ring.add([Chunk::default(), Chunk::new(at(7, 0), events(1))].map(Entry::Shared), None);
     let Poll::Ready(Some(chunk)) = first.poll_next(&cx) else { panic!("no chunk") };
     assert_eq!((chunk.events.len(), Arc::strong_count(&chunk)), (1, 2));
 
@@ -273,10 +259,46 @@ fn datagrams_keep_their_bytes() {
     assert_eq!(crate::layer::decode::<[Datagram; 8]>(&bytes).unwrap(), datagrams);
 }
 
+#[test]
+fn the_frames_of_a_session_keep_their_bytes() {
+    let id = SubscriberId(5);
+    let batch = Batch { before: at(7, 2), events: events(2), ..Batch::default() };
+    let requests = vec![
+        Request::Fetch { port: 9, topic: Topic::Subscriber { epoch: 7, id }, after: Some(at(7, 2)) },
+        Request::Forget { port: 9, topic: Topic::Instance(7) },
+        Request::Arrive { port: 9, epoch: 7, id, value: "v".into() },
+        Request::Depart { epoch: 7, id },
+    ];
+    let pushes = vec![
+        Push::Batch { port: 9, batch: batch.clone() },
+        Push::Private {
+            port: 9,
+            epoch: 7,
+            id,
+            batch: Batch { events: vec![join_private(3, b"e")], ..batch },
+        },
+        Push::Refusal { port: 9, epoch: 7, id, reason: "why".to_owned() },
+    ];
+    let bodies = [
+        Body::Requests(Frame { session: 1, number: 2, received: 3, items: requests }),
+        Body::Pushes(Frame { session: 1, number: 3, received: 3, items: pushes }),
+        Body::Reset { session: 1 },
+    ];
+
+    let datagrams = bodies.map(|body| Datagram { from: LOGS_PORT, to: LOGS_PORT, body });
+    let path = "tests/fixtures/frames.bin";
+    let bytes = crate::layer::encode(&datagrams, MAX_EVENT).unwrap();
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(path, &bytes).unwrap();
+    }
+    assert_eq!(std::fs::read(path).unwrap(), bytes);
+    assert_eq!(crate::layer::decode::<[Datagram; 3]>(&bytes).unwrap(), datagrams);
+}
+
 fn datagram() -> impl Strategy<Value = Datagram> {
     let epoch = select(&[STREAM_EPOCH, STREAM_EPOCH, 0]);
     let number = select(&[0, 0, 1, 1, 2, 3, 5, u64::MAX - 1, u64::MAX]);
-    let body = (0..32, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
+    let body = (0..48, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
     let body = body.prop_map(|(kind, epoch, number, count, rare)| match kind {
         0..6 => Body::Fetch { topic: Topic::Instance(epoch), after: (!rare).then_some(at(epoch, number)) },
         6..16 => Body::Batch(Batch {
@@ -290,7 +312,28 @@ fn datagram() -> impl Strategy<Value = Datagram> {
         28 => Body::Fetch { topic: room(), after: None },
         29 => Body::Pending,
         30 => Body::Cancel,
-        _ => Body::Gone,
+        31 => Body::Gone,
+        32 => Body::Reset { session: epoch },
+        33..40 => {
+            let id = SubscriberId(0);
+            let requests = [
+                Request::Fetch { port: 0, topic: Topic::Instance(epoch), after: Some(at(epoch, number)) },
+                Request::Arrive { port: 0, epoch, id, value: Bytes::new() },
+                Request::Fetch { port: 0, topic: Topic::Subscriber { epoch, id }, after: None },
+            ];
+            Body::Requests(Frame {
+                session: epoch,
+                number: rare.into(),
+                received: 0,
+                items: requests[..count].into(),
+            })
+        }
+        _ => {
+            let events = (0..count as u64).map(|follows| join_private(follows ^ number, b"e")).collect();
+            let batch = Batch { before: at(epoch, number), events, ..Batch::default() };
+            let push = Push::Private { port: 0, epoch, id: SubscriberId(0), batch };
+            Body::Pushes(Frame { session: epoch, number: 0, received: 0, items: vec![push] })
+        }
     });
 
     (0..2_u64, 0..16_u64, body).prop_map(|(from, to, body)| Datagram { from, to, body })

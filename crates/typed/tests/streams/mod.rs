@@ -2,6 +2,8 @@
 
 mod failed_moves;
 pub(crate) mod moving_subscriptions;
+mod presence;
+mod sessions;
 mod streamed_replies;
 mod subscribing_children;
 mod subscriptions;

@@ -41,6 +41,7 @@ mod pages {
         testing = "docs/children/testing.md",
         timers = "docs/children/timers.md",
         tutorial = "docs/start/tutorial.md",
+        websockets = "docs/children/websockets.md",
     );
     pages!(
         api_guide = "hub/src/guide.md",

@@ -201,6 +201,12 @@ impl Driver {
         scope.set_count_gauge("process_hub_unacknowledged_bytes", None, bytes);
         scope.set_count_gauge("process_hub_waiting_messages", None, messages);
 
+        #[cfg(feature = "streams")]
+        if let Some((subscribers, gaps)) = shared.map(|shared| shared.shared().streams.counts()) {
+            scope.set_count_gauge("process_hub_subscribers", None, subscribers);
+            scope.count("process_hub_subscription_gaps_total", None, gaps);
+        }
+
         let counts = self.journal.counts(&hub.config().id);
         scope.count("process_hub_starts_total", None, counts.started);
         scope.count("process_hub_start_failures_total", None, counts.failed_starts);
@@ -318,6 +324,8 @@ fn describe() {
             Unit::Count,
             "Of all children, the most messages that wait for one to come up",
         ),
+        // Manual: See [subscriptions](../children/subscriptions.md)
+        ("process_hub_subscribers", Unit::Count, "Open subscriptions of this node's tasks and children"),
         // Manual: Unchanged hubs are not saved
         ("process_hub_last_save_timestamp_seconds", Unit::Seconds, "When the hub was saved last, since 1970"),
         ("process_hub_last_save_duration_seconds", Unit::Seconds, "How long it took to save the hub"),
@@ -350,6 +358,7 @@ fn describe() {
         ("process_hub_moves_total", "Children that came to this node from others, and went to others"),
         // Manual: In bytes, by `direction`
         ("process_hub_handover_bytes_total", "States that children here were given, and gave"),
+        ("process_hub_subscription_gaps_total", "Gaps that the subscriptions of this node have had"),
         ("process_hub_save_failures_total", "Attempts to save the hub that failed"),
         // Manual: `error` is `not_found`, `overloaded`, `too_large`, `timeout`, `gone`, `failed`, `locked`, `codec` or
         //   `closed`

@@ -33,7 +33,7 @@ pub(in crate::streams) struct InstanceFollower {
     skipped_pid: Option<Pid>,
     source: Option<Source>,
     /// `None` until an instance has answered, and after the child's absence was reported.
-    pub(in crate::streams) cursor: Option<Cursor>,
+    cursor: Option<Cursor>,
     /// For each instance that the follower has stopped following: the position that it had reached, and when it
     /// stopped. If the follower returns to such an instance, a late batch must not move its position backwards.
     former_sources: Vec<(Position, Time)>,
@@ -226,6 +226,11 @@ impl Follower for InstanceFollower {
                     self.source = Some(source);
                 }
             }
+            Input::Refetch => {
+                if let Some(source) = &mut self.source {
+                    source.fetch_at = now;
+                }
+            }
             Input::Checked(_) | Input::Tick => {}
         }
 
@@ -248,15 +253,32 @@ impl Follower for InstanceFollower {
         if let Some(source) = self.source.as_mut().filter(|source| source.fetch_at <= now) {
             source.fetch_at = now + REFETCH_PERIOD;
             source.open_beginnings += u32::from(position.is_none_or(|it| it.epoch != source.stream_epoch));
-            outputs.push(Output::Fetch(source.pid.node.clone(), Topic::Instance(source.stream_epoch), position));
+            outputs.push(Output::Fetch(source.pid.clone(), Topic::Instance(source.stream_epoch), position));
         }
     }
 
     fn deadline(&self) -> Option<Time> {
         let Some(source) = &self.source else { return self.absent_at() };
-        [Some(source.fetch_at), self.next_pid().and(source.leave_at), self.absent_at()]
+        [self.next_pid().and(source.leave_at), self.absent_at()]
             .into_iter()
             .flatten()
             .min()
+    }
+
+    fn refetch_at(&self) -> Option<Time> {
+        self.source.as_ref().map(|source| source.fetch_at)
+    }
+
+    fn source(&self) -> Option<&Pid> {
+        self.source.as_ref().map(|source| &source.pid)
+    }
+
+    fn cursor(&self) -> Option<&Cursor> {
+        self.cursor.as_ref()
+    }
+
+    fn is_settled(&self) -> bool {
+        let Some((source, (pid, _))) = self.source.as_ref().zip(self.cursor.as_ref()) else { return false };
+        source.pid == *pid && self.registered_pid.as_ref() == Some(pid) && !source.is_exhausted
     }
 }

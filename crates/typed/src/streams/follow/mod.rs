@@ -2,8 +2,8 @@
 //! a child on a node. It fetches events from the child's node, drops duplicates, and decides when the subscribers get a
 //! gap (a notice that they may have missed events).
 //!
-//! A follower asks for the next batch of events only after it has received the previous batch, so each event is sent to
-//! the follower's node once. It repeats an unanswered fetch, which makes up for any lost datagram.
+//! A follower names the fetch that it wants after each batch, and again from time to time. Its feed sends such a fetch
+//! only if the child's node is not already pushing those very events.
 
 mod instance;
 mod stored;
@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
-use process_hub_core::id::{NodeId, Pid};
+use process_hub_core::id::Pid;
 
 pub(super) use self::instance::{Cursor, InstanceFollower};
 pub(super) use self::stored::StoredFollower;
 use super::wire::{Batch, Position, Topic};
 
-/// How often a follower repeats an unanswered fetch.
+/// How often a follower repeats a fetch that has lapsed.
 pub(super) const REFETCH_PERIOD: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
@@ -31,12 +31,14 @@ pub(super) enum Input {
     Batch(Batch),
     /// The result of [`Output::Check`]; `None` if the store has failed.
     Checked(Option<Position>),
+    /// The last fetch is lost.
+    Refetch,
     Tick,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Output {
-    Fetch(NodeId, Topic, Option<Position>),
+    Fetch(Pid, Topic, Option<Position>),
     /// Read from the store how far the child's events have advanced (its position).
     Check,
     /// The events after this position.
@@ -48,13 +50,33 @@ pub(super) enum Output {
 pub(super) trait Follower: Send + 'static {
     fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>);
 
-    /// When the follower next needs an `Input::Tick`, if at all.
+    /// When the follower next needs an `Input::Tick`, other than to repeat its fetch.
     fn deadline(&self) -> Option<Time>;
+
+    /// When the follower would repeat its fetch.
+    fn refetch_at(&self) -> Option<Time>;
+
+    /// The instance from which the follower fetches.
+    fn source(&self) -> Option<&Pid>;
+
+    /// How far the follower has read an ordinary child's events.
+    fn cursor(&self) -> Option<&Cursor> {
+        None
+    }
+
+    /// Whether the cursor lies among the events of the instance that the registry shows, and that instance runs.
+    fn is_settled(&self) -> bool {
+        false
+    }
 }
 
 /// Outputs the events of a batch that come after `position`, and returns whether the position has advanced. The
 /// position and the batch must have the same epoch, that is, use the same numbering of events.
-fn advance(position: &mut Position, Batch { before, mut events, .. }: Batch, outputs: &mut Vec<Output>) -> bool {
+pub(super) fn advance(
+    position: &mut Position,
+    Batch { before, mut events, .. }: Batch,
+    outputs: &mut Vec<Output>,
+) -> bool {
     let after = before.plus(events.len());
     if after.number <= position.number {
         return false;

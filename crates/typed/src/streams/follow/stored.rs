@@ -102,6 +102,7 @@ impl Follower for StoredFollower {
                 }
             }
             (Input::Batch(_), _) => self.check_at = now,
+            (Input::Refetch, _) => self.fetch_at = now,
             (Input::Checked(stored), _) => match (stored, self.running_check.take()) {
                 (Some(stored), Some((began, then))) => {
                     self.check_finished(now, stored, then, outputs);
@@ -129,16 +130,24 @@ impl Follower for StoredFollower {
             if let Some(host) = &self.host
                 && self.position.is_some()
             {
-                outputs.push(Output::Fetch(host.node.clone(), self.topic.clone(), self.position));
+                outputs.push(Output::Fetch(host.clone(), self.topic.clone(), self.position));
             }
         }
     }
 
     fn deadline(&self) -> Option<Time> {
         let check_at = self.running_check.is_none().then_some(self.check_at);
-        [Some(self.fetch_at), check_at, self.awaited_position.map(|(_, until)| until)]
+        [check_at, self.awaited_position.map(|(_, until)| until)]
             .into_iter()
             .flatten()
             .min()
+    }
+
+    fn refetch_at(&self) -> Option<Time> {
+        Some(self.fetch_at)
+    }
+
+    fn source(&self) -> Option<&Pid> {
+        self.host.as_ref()
     }
 }

@@ -90,7 +90,6 @@ impl SendTask {
                         self.port.send(&from, answer);
                     }
                 }
-                Some(WakeReason::Mail(Mail::RegistryChanged)) => {}
                 Some(WakeReason::Items(items, end)) => {
                     let part = self.machine.part(items, end);
                     self.send(part);

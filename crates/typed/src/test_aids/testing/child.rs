@@ -39,7 +39,17 @@ pub struct TestChild<C: Child> {
     host: Host,
     instance: Instance<C>,
     #[cfg(feature = "streams")]
-    published: mpsc::UnboundedReceiver<bytes::Bytes>,
+    audience: Audience,
+}
+
+/// The subscribers of a child under test.
+#[cfg(feature = "streams")]
+struct Audience {
+    recorded: mpsc::UnboundedReceiver<super::published::Recorded>,
+    /// The events that the test has yet to take: the published ones, and those of each subscriber.
+    untaken: BTreeMap<Option<crate::SubscriberId>, Vec<bytes::Bytes>>,
+    values: BTreeMap<crate::SubscriberId, bytes::Bytes>,
+    count: u64,
 }
 
 struct Instance<C: Child> {
@@ -89,7 +99,7 @@ impl<C: Child> TestChild<C> {
         let (node, mut commands, reports) = node_without_driver(executor.clone(), 1_024);
         let builder = HubBuilder::new(node, HubConfig::new(HubId::new("test")?)).child::<C>();
         #[cfg(feature = "streams")]
-        let (builder, published) = super::published::record(builder);
+        let (builder, recorded) = super::published::record(builder);
         let builder = set_up(builder);
         let (opened, mut hub) = oneshot::channel();
         executor.spawn(async { drop(opened.send(builder.start().await)) });
@@ -123,7 +133,7 @@ impl<C: Child> TestChild<C> {
             instance: host.start(StartCause::New)?,
             host,
             #[cfg(feature = "streams")]
-            published,
+            audience: Audience { recorded, untaken: BTreeMap::new(), values: BTreeMap::new(), count: 0 },
         })
     }
 
@@ -205,18 +215,6 @@ impl<C: Child> TestChild<C> {
         self.replace_instance(Some(state))
     }
 
-    /// Returns the events that the child's instances have published since the last call, in order.
-    #[cfg(feature = "streams")]
-    pub fn take_published(&mut self) -> Vec<C::Event>
-    where
-        C: crate::Publisher,
-    {
-        let events = std::iter::from_fn(|| self.published.try_recv().ok());
-        events
-            .map(|event| or_panic("an event cannot be read", codec::decode::<C::Event>(&event)))
-            .collect()
-    }
-
     #[track_caller]
     fn replace_instance(&mut self, saved: Option<State>) -> Result<(), ChildError> {
         let mut other = self.host.start(StartCause::Moved)?;
@@ -242,6 +240,8 @@ impl<C: Child> TestChild<C> {
         }
 
         self.serve();
+        #[cfg(feature = "streams")]
+        self.claim_seats();
         self.host
             .stop(&other, if moved.is_ok() { StopReason::Moved } else { StopReason::NotNeeded });
         moved
@@ -310,6 +310,73 @@ impl<C: Child> TestChild<C> {
         self.instance.mailbox.begin(token(self.host.count));
         self.instance.mailbox.serve();
         self.host.settle();
+    }
+}
+
+#[cfg(feature = "streams")]
+impl<C: Child> TestChild<C> {
+    /// Returns the events that the child's instances have published since the last call, in order.
+    pub fn take_published(&mut self) -> Vec<C::Event>
+    where
+        C: crate::Publisher,
+    {
+        self.take_events(None)
+    }
+
+    /// Lets a subscriber arrive. It stays through handovers, until [`TestChild::remove_subscriber`].
+    #[track_caller]
+    pub fn subscribe_as(&mut self, value: C::Subscriber) -> crate::SubscriberId
+    where
+        C: crate::Presence,
+    {
+        let value = codec::encode_named(&value, crate::streams::presence::MAX_VALUE);
+        self.audience.count += 1;
+        let id = crate::SubscriberId(self.audience.count);
+        self.audience.values.insert(id, or_panic("the value cannot be sent", value));
+        self.claim_seats();
+        id
+    }
+
+    /// Lets a subscriber depart.
+    #[track_caller]
+    pub fn remove_subscriber(&mut self, id: crate::SubscriberId) {
+        self.audience.values.remove(&id);
+        crate::streams::presence::set_seat(&self.host.hub, &self.instance_pid(), id, None);
+        self.host.settle();
+    }
+
+    /// Returns the events that the child has sent to this subscriber alone since the last call, in order.
+    pub fn take_sent(&mut self, id: crate::SubscriberId) -> Vec<C::Event>
+    where
+        C: crate::Presence,
+    {
+        self.take_events(Some(id))
+    }
+
+    fn take_events<E: serde::de::DeserializeOwned>(&mut self, of: Option<crate::SubscriberId>) -> Vec<E> {
+        while let Ok((to, event)) = self.audience.recorded.try_recv() {
+            self.audience.untaken.entry(to).or_default().push(event);
+        }
+
+        let events = self.audience.untaken.remove(&of).unwrap_or_default();
+        events
+            .iter()
+            .map(|event| or_panic("an event cannot be read", codec::decode(event)))
+            .collect()
+    }
+
+    /// Does what the subscribers' nodes do for each instance.
+    #[track_caller]
+    fn claim_seats(&mut self) {
+        for (id, value) in &self.audience.values {
+            crate::streams::presence::set_seat(&self.host.hub, &self.instance_pid(), *id, Some(value.clone()));
+        }
+        self.host.settle();
+    }
+
+    fn instance_pid(&self) -> crate::Pid {
+        let member = self.host.hub.member();
+        crate::Pid { node: member.node.clone(), boot: member.boot, sequence: self.instance.sequence }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Keeps the events that a child under test publishes.
+//! Keeps the events that a child under test publishes or sends.
 
 use std::sync::Arc;
 
@@ -7,11 +7,14 @@ use tokio::sync::mpsc;
 
 use crate::streams::Position;
 use crate::streams::observer::{Observer, Seen};
-use crate::{ChildId, HubBuilder};
+use crate::{ChildId, HubBuilder, SubscriberId};
 
-struct Recorder(mpsc::UnboundedSender<Bytes>);
+/// An event, with its subscriber if it has only one.
+pub(super) type Recorded = (Option<SubscriberId>, Bytes);
 
-pub(super) fn record(builder: HubBuilder) -> (HubBuilder, mpsc::UnboundedReceiver<Bytes>) {
+struct Recorder(mpsc::UnboundedSender<Recorded>);
+
+pub(super) fn record(builder: HubBuilder) -> (HubBuilder, mpsc::UnboundedReceiver<Recorded>) {
     let (sender, events) = mpsc::unbounded_channel();
     let observer: Arc<dyn Observer> = Arc::new(Recorder(sender));
     (builder.resource(observer), events)
@@ -19,7 +22,11 @@ pub(super) fn record(builder: HubBuilder) -> (HubBuilder, mpsc::UnboundedReceive
 
 impl Observer for Recorder {
     fn published(&self, _: &ChildId, _: Position, event: &Bytes) {
-        let _ = self.0.send(event.clone());
+        let _ = self.0.send((None, event.clone()));
+    }
+
+    fn sent(&self, to: SubscriberId, event: &Bytes) {
+        let _ = self.0.send((Some(to), event.clone()));
     }
 
     fn subscribed(&self, _: Option<&str>, _: &ChildId) -> u64 {
