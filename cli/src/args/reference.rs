@@ -54,12 +54,16 @@ fn tables(command: &Command, shown: &str) -> String {
         .collect()
 }
 
-fn section(name: &str, command: &Command, shown: &str) -> String {
-    let mut text = format!("\n### {name}\n\n{}.\n{}", command.get_about().unwrap(), tables(command, shown));
-    for inner in command.get_subcommands() {
-        text += &section(&format!("{name} {}", inner.get_name()), inner, shown);
+/// A row for the command, or for each of its subcommands.
+fn summaries(name: &str, command: &Command) -> String {
+    if !command.has_subcommands() {
+        return format!("| `{name}` | {} |\n", command.get_about().unwrap());
     }
-    text
+
+    command
+        .get_subcommands()
+        .map(|inner| summaries(&format!("{name} {}", inner.get_name()), inner))
+        .collect()
 }
 
 #[test]
@@ -73,16 +77,29 @@ fn the_reference_is_current() {
     let old = std::fs::read_to_string(PAGE).unwrap();
     let mut page = format!("{}{GENERATED_MARKER}{common}", old.split_once(GENERATED_MARKER).unwrap().0);
     for (heading, names) in groups::COMMANDS {
-        page += &format!("\n## {heading}\n");
-        for name in *names {
-            page += &section(name, find(name), if *name == "run" { &of_node } else { &common });
-        }
+        page += &format!("\n## {heading}\n\n| Command | Does |\n|---|---|\n");
+        page.extend(names.iter().map(|name| summaries(name, find(name))));
     }
+
+    page += &format!("\n## node\n{of_node}");
+    page += &format!("\n## run\n{}", tables(find("run"), &of_node));
 
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(PAGE, page).unwrap();
     } else {
         assert!(page == old, "docs/reference/commands.md is out of date. {GENERATED_MARKER}");
+    }
+}
+
+/// The page leaves most flags to `--help`.
+#[test]
+fn every_argument_has_help() {
+    let mut commands = vec![super::command()];
+    while let Some(command) = commands.pop() {
+        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set()) {
+            assert!(arg.get_help().is_some(), "{} {} has no help", command.get_name(), arg.get_id());
+        }
+        commands.extend(command.get_subcommands().cloned());
     }
 }
 
