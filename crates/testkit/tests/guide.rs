@@ -3,37 +3,7 @@
 
 use std::sync::Arc;
 
-use crate::both::ledger::{Ask, Book, Ledger};
-
-use process_hub::prelude::*;
-use process_hub::turmoil::{Faults, Simulation};
-
-#[test]
-fn each_payment_is_booked_once() {
-    Simulation::of(|hub| hub.child::<Ledger>())
-        .hub(|config| config.migration = Migration::hot_swap())
-        .faults(Faults::any())
-        .seeds(0..20)
-        .record("target/sim-runs")
-        .run(|cluster| async move {
-            let names = ["rent", "food", "fuel", "tax"];
-            let specs = names.map(|name| ChildSpec::of::<Ledger>(name, None).unwrap());
-            cluster.hub(0).start_children(specs).await.unwrap();
-
-            let pay = async |id| {
-                cluster.call::<Ledger>(cluster.pick(id, &names), Ask::Pay { id }).await;
-                id
-            };
-            let acknowledged = cluster.workload(60, pay).await;
-            cluster.quiet().await;
-
-            let mut booked = Vec::new();
-            for name in names {
-                booked.extend(cluster.database().get::<Book>(name).await.unwrap_or_default().payments);
-            }
-            cluster.assert_applied_once(acknowledged, booked);
-        });
-}
+use process_hub::turmoil::Simulation;
 
 trait Store: Send + Sync {}
 
@@ -63,8 +33,11 @@ fn guide_snippets_match_this_file() {
         .skip(1)
         .filter_map(|rest| rest.split("```").next())
         .collect();
-    assert_eq!(blocks.len(), 4);
-    assert_eq!(blocks[0].trim(), include_str!("first.rs").trim());
+    assert_eq!(blocks.len(), 3);
+
+    // The guide shows the first test with madsim's imports, and transport-madsim runs that form.
+    let without_imports = |code: &str| code.split_once("\n/// ").unwrap().1.trim().to_owned();
+    assert_eq!(without_imports(blocks[0]), without_imports(include_str!("first.rs")));
 
     for block in &blocks[1..] {
         assert!(code.contains(&bare(block)), "{block}");
