@@ -1,5 +1,5 @@
 //! Finds the waits of a callback that need the callback's own end: messages to its own instance, and operations that
-//! [await](Awaited) that instance. `docs/reference/rare-children.md` lists all waits.
+//! [await](Awaited) that instance. `docs/internals/details.md` lists all waits.
 
 use process_hub_core::__private::HubExt;
 use process_hub_core::Node;
