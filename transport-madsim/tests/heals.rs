@@ -98,7 +98,7 @@ async fn assert_entries(cluster: &Cluster, numbers: impl IntoIterator<Item = usi
 
 #[test]
 fn calls_during_a_stall_survive() {
-    with_diaries(async |cluster, stalled| {
+    with_diaries(|cluster, stalled| async move {
         cluster.pause(2);
         cluster.sleep(OUTAGE).await;
         write(&cluster, 0, &stalled, 2).await;
@@ -109,7 +109,7 @@ fn calls_during_a_stall_survive() {
 
 #[test]
 fn reads_timers_and_own_casts_during_a_stall_cost_no_state() {
-    with_diaries(async |cluster, stalled| {
+    with_diaries(|cluster, stalled| async move {
         cluster.pause(2);
         cluster.sleep(OUTAGE).await;
         for number in stalled {
@@ -122,7 +122,7 @@ fn reads_timers_and_own_casts_during_a_stall_cost_no_state() {
 
 #[test]
 fn a_waking_node_runs_no_call_and_no_timer_on_a_stale_copy() {
-    with_diaries(async |cluster, stalled| {
+    with_diaries(|cluster, stalled| async move {
         // These calls open the direct routes.
         write(&cluster, 2, &stalled, 2).await;
         cluster.pause(2);
@@ -145,7 +145,7 @@ fn a_waking_node_runs_no_call_and_no_timer_on_a_stale_copy() {
 
 #[test]
 fn timers_go_on_after_a_short_stall() {
-    with_diaries(async |cluster, _| {
+    with_diaries(|cluster, _| async move {
         cluster.pause(2);
         cluster.sleep(Duration::from_secs(2)).await;
         cluster.resume(2);
@@ -160,7 +160,7 @@ fn timers_go_on_after_a_short_stall() {
 
 #[test]
 fn the_larger_side_of_a_cut_keeps_its_changes_and_the_other_reports_its_loss() {
-    with_diaries(async |cluster, _| {
+    with_diaries(|cluster, _| async move {
         let all = Vec::from_iter(0..CHILDREN);
         cluster.isolate(&[2]);
         cluster.sleep(OUTAGE).await;

@@ -90,6 +90,7 @@ fn batch() -> Batch {
         failing: Vec::new(),
         metadata: Vec::new(),
         refusals: None,
+        ranks: Vec::new(),
     }
 }
 

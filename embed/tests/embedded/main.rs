@@ -12,6 +12,7 @@ mod duties;
 mod example;
 #[path = "../../../fuzz/bodies/embedded.rs"]
 mod fuzz;
+mod heals;
 mod loops;
 mod net;
 mod node;

@@ -213,7 +213,7 @@ impl Drop for SetOnDrop<'_> {
 }
 
 #[test]
-fn the_database_recipe_loses_no_addition_in_twenty_stalls_and_cuts() {
+fn the_meter_of_the_manual_loses_no_addition_in_twenty_stalls_and_cuts() {
     const METERS: usize = 6;
 
     let site = Site::new();

@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::extract::{Path, State as Shared};
 use axum::routing::post;
 use axum::{Json, Router};
+use process_hub::NodeHandle;
 use process_hub::prelude::*;
 use process_hub_admin::Admin;
 use rusqlite::{Connection, OptionalExtension};
@@ -158,7 +159,7 @@ async fn call(
     Path((kind, id, amount)): Path<(String, String, i64)>,
 ) -> Json<Result<i64, String>> {
     let id = id.as_str();
-    let total = async || -> Result<i64, Box<dyn Error>> {
+    let total = async || -> Result<i64, Box<dyn Error + Send + Sync>> {
         Ok(match kind.as_str() {
             "tally" if amount == 0 => hub.get_or_start::<Tally>(id, ()).await?.total().await?,
             "tally" => hub.get_or_start::<Tally>(id, ()).await?.add(amount).await?,
