@@ -76,9 +76,9 @@ fn only_a_context_changes_the_message() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
     let to = moving.to.clone();
     moving.input(&to, call("local", Trace::new(None, ())));
-    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::Call { .. }))));
+    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::CallWithTerms { trace: None, .. }))));
     moving.input(&to, call("traced", trace("")));
-    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::TracedCall { .. }))));
+    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::CallWithTerms { trace: Some(_), .. }))));
 }
 
 #[test]

@@ -74,7 +74,9 @@ fn previous_version_gets_waiting_states_but_no_deposits() {
 
 #[test]
 fn previous_version_gets_calls_without_their_deadlines() {
-    let (number, id, sequence) = (1, child("c"), 2);
+    let number = 1;
+    let id = child("c");
+    let sequence = 2;
     let payload = bytes::Bytes::from_static(b"add 3");
     let plain = HubMessage::Call { number, id: id.clone(), sequence, reply: true, payload: payload.clone() };
     let terms = CallTerms { form: Form::CallWithin(5_000), wait: Wait::Never };

@@ -217,7 +217,7 @@ fn typed_methods_have_the_doc_comment_without_its_code() {
 fn a_cast_or_a_bare_stream_gets_its_remedy() {
     for (method, words) in [
         ("#[cast] fn add(&mut self) {}", "mark the method `#[call]`"),
-        ("#[call] fn rows(&self) -> impl futures::Stream<Item = u32> { todo!() }", "return `Streamed<T>`"),
+        ("#[call] fn rows(&self) -> impl futures::Stream<Item = u32> { rows() }", "return `Streamed<T>`"),
     ] {
         assert_refused(MacroKind::Child, r#"kind = "game""#, &format!("impl Game {{ {method} }}"), words);
     }

@@ -266,7 +266,7 @@ where
                 record.lock().history.requests[request].handler = Some(handler);
 
                 let is_call = record.lock().history.requests[request].verb == Verb::Call;
-                assert_eq!(ctx.time_left().is_some(), is_call, "only a call has a deadline");
+                assert_eq!(ctx.caller_time_left().is_some(), is_call, "only a call has a deadline");
 
                 _ = self.turn(Occasion::Message, Some(job.dice), Some(job), ctx).await;
                 return Some(request);

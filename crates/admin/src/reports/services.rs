@@ -13,8 +13,8 @@ use crate::reports::{checkup, durables, explain, instances};
 pub fn answer_peers(node: &NodeHandle) {
     for layer in node.hubs().iter().map(Layer::of) {
         layer.vitals().start_meters();
-        layer.serve(TRAFFIC, |layer, _, responder| responder.send(traffic(&layer)));
-        layer.serve(WORK, |layer, _, responder| responder.send(work(&layer)));
+        layer.serve(TRAFFIC, |layer, _, responder| _ = responder.send(traffic(&layer)));
+        layer.serve(WORK, |layer, _, responder| _ = responder.send(work(&layer)));
         layer.serve(HANDOVER, |layer, id, responder| {
             let hub = layer.hub().clone();
             layer.spawn(async move {

@@ -38,7 +38,7 @@ use crate::shared::{Hub, Report};
 /// | [repeat work](#named-timers) | [`set_interval`](Self::set_interval), which follows a move | [`run_every`](Self::run_every), if each instance has its own period |
 /// | [do slow work](#tasks) | [`spawn`](Self::spawn) | [`spawn_message`](Self::spawn_message) if handling the result must `await`, [`spawn_cancellable`](Self::spawn_cancellable) to cancel the task, and [`self_sender`](Self::self_sender) for many results |
 /// | [read a connection](#connections) | [`attach_stream`](Self::attach_stream) | [`attach_messages`](Self::attach_messages) if handling an item must `await`, and [`attach_task`](Self::attach_task) for a loop of your own |
-/// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, [`time_left`](Self::time_left) for the caller's timeout, and [`stream`](#method.stream) for a reply of many items |
+/// | [answer later](#replies) | nothing: take a [`Responder`] as an argument | [`reply_later`](Self::reply_later) without the macro, [`caller_time_left`](Self::caller_time_left) for the caller's timeout, and [`stream`](#method.stream) for a reply of many items |
 /// | [learn of another child's end](#watches) | [`watch`](Self::watch), which passes over moves | [`monitor`](Self::monitor) for one instance |
 /// | [share events](#publishing) | [`publish`](#method.publish), [`subscribe`](#method.subscribe) | |
 /// | [end](#ending) | [`stop`](Self::stop) | [`fail`](Self::fail) after an error |
@@ -298,7 +298,7 @@ impl<C: Child> Context<C> {
     /// the calls and queries that the reply needs. `None` for a cast, in any other callback, and for a call from a node of
     /// protocol 9.
     #[must_use]
-    pub fn time_left(&self) -> Option<Duration> {
+    pub fn caller_time_left(&self) -> Option<Duration> {
         let has_deadline = self.call_deadline != Time::ZERO && self.call_deadline != NO_DEADLINE;
         has_deadline.then(|| self.call_deadline.since(self.node_time()))
     }

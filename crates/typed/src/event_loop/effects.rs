@@ -21,7 +21,7 @@ use crate::event_loop::children::{NewInstance, StopOrder, unfit};
 use crate::event_loop::reporting::refusals;
 use crate::event_loop::{Caller, Driver};
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze};
-use crate::instance::overload::Patience;
+use crate::instance::overload::CallWindow;
 use crate::layer::Layer;
 use crate::shared::HubSlot;
 use crate::shared::error::OpenHubError;
@@ -98,8 +98,8 @@ impl Driver {
                 let deadline = call
                     .as_ref()
                     .and_then(|call| self.node.hub(&hub)?.call_deadline(sequence, call));
-                let patience = deadline.map(|deadline| Patience { since: now, deadline });
-                let envelope = Envelope { payload, call, patience, trace: prefix.trace.take(), shortcut: None };
+                let window = deadline.map(|deadline| CallWindow { since: now, deadline });
+                let envelope = Envelope { payload, call, window, trace: prefix.trace.take(), shortcut: None };
                 self.deliver(hub, &id, sequence, envelope)
             }
             Effect::Reply { id, reply } => {

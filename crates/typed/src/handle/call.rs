@@ -22,7 +22,7 @@ use crate::instance::current::CurrentInstance;
 use crate::instance::direct::message::{Answer, Awaited, Call, Cast};
 use crate::instance::direct::{Ticket, Unrouted, watchdog};
 use crate::instance::mailbox::{Mailbox, PushedCall, PushedCast};
-use crate::instance::overload::Patience;
+use crate::instance::overload::CallWindow;
 use crate::observe::spans::current_trace;
 use crate::observe::witness::{Outgoing, Witness};
 use crate::runtime::BoxFuture;
@@ -188,7 +188,7 @@ impl Hub {
         }
 
         let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
-            self.push_direct_call::<C>(mailbox, kind, message, Patience { since: now, deadline })
+            self.push_direct_call::<C>(mailbox, kind, message, CallWindow { since: now, deadline })
         });
 
         let next = match sent {
@@ -252,15 +252,15 @@ impl Hub {
         mailbox: &Arc<Mailbox>,
         kind: u32,
         message: C::Message,
-        patience: Patience,
+        window: CallWindow,
     ) -> DirectAttempt<C> {
         if CurrentInstance::get() == Some(CurrentInstance::of(mailbox)) {
             return DirectAttempt::ToItself;
         }
 
         // The watchdog would find a call with so short a timeout too late, so its caller sets a timer at once.
-        let is_slow = patience.deadline <= patience.since + watchdog::PERIOD;
-        let call = Arc::new(Call::<C>::new(message, patience, is_slow));
+        let is_slow = window.deadline <= window.since + watchdog::PERIOD;
+        let call = Arc::new(Call::<C>::new(message, window, is_slow));
         match mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity) {
             PushedCall::Queued { is_unwatched } => {
                 DirectAttempt::Queued { call, kind, unwatched: is_unwatched.then(|| mailbox.clone()) }

@@ -7,13 +7,13 @@ use process_hub_core::driver::{ChildEvent, DropCause};
 
 use crate::child::codec::{self, CodecError, Encoding};
 use crate::child::unread;
+use crate::instance::belongings::count_lost;
 use crate::instance::direct::message::{Call, Cast};
 use crate::instance::mailbox::{Envelope, MailboxEntry};
-use crate::instance::overload::{Overload, Patience, Verdict};
+use crate::instance::overload::{CallWindow, Overload, Verdict};
 use crate::instance::presence::NO_DEADLINE;
 use crate::instance::reply::Caller;
 use crate::instance::report;
-use crate::shared::Report;
 use crate::{Child, Context};
 
 /// Returns the message and its caller, if any, and notes the caller's deadline. `None` if there is nothing to handle.
@@ -28,7 +28,7 @@ pub(super) fn admit<C: Child>(
             let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
             let message = call.take();
             if call.was_slow() || message.is_none() {
-                match judge(ctx, overload, call.patience, message.is_some()) {
+                match judge(ctx, overload, call.window, message.is_some()) {
                     Verdict::Handle => {}
                     // The caller's own timer ends its wait.
                     Verdict::Skip => return None,
@@ -39,7 +39,7 @@ pub(super) fn admit<C: Child>(
                 }
             }
 
-            ctx.call_deadline = call.patience.deadline;
+            ctx.call_deadline = call.window.deadline;
             Some((message?, Some(Caller::Direct(call))))
         }
         MailboxEntry::Cast(cast, _) => {
@@ -56,8 +56,8 @@ fn admit_encoded<C: Child>(
     envelope: Envelope,
 ) -> Option<(C::Message, Option<Caller<C>>)> {
     let verdict = envelope
-        .patience
-        .map_or(Verdict::Handle, |patience| judge(ctx, overload, patience, true));
+        .window
+        .map_or(Verdict::Handle, |window| judge(ctx, overload, window, true));
     if verdict != Verdict::Handle {
         let call = envelope.call?;
         report(
@@ -79,14 +79,14 @@ fn admit_encoded<C: Child>(
         }
     };
 
-    let Envelope { payload, call, patience, shortcut, .. } = envelope;
+    let Envelope { payload, call, window, shortcut, .. } = envelope;
     let Some(call) = call else { return Some((message, None)) };
-    ctx.call_deadline = patience.map_or(NO_DEADLINE, |patience| patience.deadline);
+    ctx.call_deadline = window.map_or(NO_DEADLINE, |window| window.deadline);
     Some((message, Some(Caller::Encoded(call, Encoding::of(&payload), shortcut))))
 }
 
 /// Decides about a call, and counts its loss. `is_awaited` is false if the caller is known to have gone.
-fn judge<C: Child>(ctx: &Context<C>, overload: &mut Overload, call: Patience, is_awaited: bool) -> Verdict {
+fn judge<C: Child>(ctx: &Context<C>, overload: &mut Overload, call: CallWindow, is_awaited: bool) -> Verdict {
     // An expiry is a sign of overload, also if the caller has noticed it first.
     let verdict = overload.judge(ctx.node_time(), call, || is_awaited && ctx.mailbox.is_call_next());
     let verdict = if is_awaited { verdict } else { Verdict::Skip };
@@ -106,8 +106,6 @@ fn reject_undecodable<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &Co
         let reply = Err(crate::CallRefusal::undecodable_reason(ctx.id(), C::KIND, &error.to_string()));
         report(ctx, ChildEvent::Replied { call, reply });
     } else {
-        ctx.hub()
-            .shared()
-            .report(ctx.sequence(), Report::Dropped(ctx.id().clone(), DropCause::Encoding, 1));
+        count_lost(ctx, DropCause::Encoding, 1);
     }
 }

@@ -33,7 +33,7 @@ use crate::instance::catch_panic;
 use crate::instance::current::CurrentInstance;
 use crate::instance::direct::message::{AnyCall, AnyCast};
 use crate::instance::direct::remote::SharedShortcut;
-use crate::instance::overload::Patience;
+use crate::instance::overload::CallWindow;
 use crate::instance::own_casts::OwnCasts;
 use crate::instance::progress::{Blocking, CallbackProgress, OpenTasks, SnapshotProgress};
 
@@ -62,7 +62,7 @@ pub(crate) struct Envelope {
     pub(crate) payload: Bytes,
     pub(crate) call: Option<CallKey>,
     /// `None` for a cast, and for a call that has come without a deadline.
-    pub(crate) patience: Option<Patience>,
+    pub(crate) window: Option<CallWindow>,
     pub(crate) trace: Option<Trace>,
     /// The shortcut that has delivered the call, and may take its reply.
     pub(crate) shortcut: Option<Arc<SharedShortcut>>,
@@ -379,7 +379,7 @@ impl Mailbox {
     pub(super) fn is_call_next(&self) -> bool {
         matches!(
             self.state().queue.front(),
-            Some(MailboxEntry::Call(..) | MailboxEntry::Encoded(Envelope { patience: Some(_), .. }))
+            Some(MailboxEntry::Call(..) | MailboxEntry::Encoded(Envelope { window: Some(_), .. }))
         )
     }
 

@@ -19,12 +19,12 @@ const LONGEST_SHEDDING: Duration = Duration::from_secs(30);
 
 /// The time that a call has in a mailbox.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct CallWindow {
     pub(crate) since: Time,
     pub(crate) deadline: Time,
 }
 
-impl Patience {
+impl CallWindow {
     fn timeout(self) -> Duration {
         self.deadline.since(self.since)
     }
@@ -55,7 +55,7 @@ struct Episode {
 
 impl Overload {
     /// Judges the call whose turn has come. `has_successor` tells whether another call waits right behind it.
-    pub(super) fn judge(&mut self, now: Time, call: Patience, has_successor: impl FnOnce() -> bool) -> Verdict {
+    pub(super) fn judge(&mut self, now: Time, call: CallWindow, has_successor: impl FnOnce() -> bool) -> Verdict {
         self.0.take_if(|episode| episode.is_over(now));
 
         if now >= call.deadline {
@@ -83,7 +83,7 @@ impl Episode {
         now.since(self.last_loss) > self.timeout || now.since(self.last_expiry) > LONGEST_SHEDDING
     }
 
-    fn is_against(&self, now: Time, call: Patience) -> bool {
+    fn is_against(&self, now: Time, call: CallWindow) -> bool {
         let is_lasting = self.last_expiry.since(self.first_expiry) >= LASTING;
         // The expiries of impatient callers say nothing about the chances of a patient one.
         let is_at_risk = call.timeout() <= self.timeout.saturating_mul(2);
@@ -101,7 +101,7 @@ mod tests {
         let mut overload = Overload::default();
         for &(now, wait, timeout, expected) in calls {
             let [now, since, deadline] = [now, now - wait, now - wait + timeout].map(|millis| Time(millis * 1_000));
-            assert_eq!(overload.judge(now, Patience { since, deadline }, || true), expected, "at {now}");
+            assert_eq!(overload.judge(now, CallWindow { since, deadline }, || true), expected, "at {now}");
         }
     }
 

@@ -182,7 +182,7 @@ impl<C: Child> DeferredReplies<C> {
 
     pub(crate) fn responder(self: &Arc<Self>, deadline: Time) -> Responder<C::Reply> {
         self.discard_unbound();
-        let presence = Arc::new(Presence::new(self.hub.shared().node.clone(), deadline));
+        let presence = Arc::new(Presence::new(self.hub.runtime().clone(), deadline));
         let mut state = self.state();
         state.last_responder += 1;
         state.unbound = Some(Unbound { presence: presence.clone(), early: None });
@@ -218,7 +218,11 @@ impl<C: Child> DeferredReplies<C> {
                 call.set_slow();
                 call.share_presence(&presence);
             }
-            Caller::Encoded(call, ..) => presence.set_node(&call.caller),
+            Caller::Encoded(call, ..) => {
+                if let Some(peer) = self.hub.shared().node.watch_peer(&call.caller) {
+                    presence.set_peer(peer);
+                }
+            }
         }
 
         let number = state.last_responder;

@@ -199,7 +199,7 @@ async fn undecodable_messages_are_refused_harmlessly() {
             super::mailbox::Envelope {
                 payload: Bytes::from_static(&[250, 1]),
                 call,
-                patience: None,
+                window: None,
                 trace: None,
                 shortcut: None,
             },
@@ -311,7 +311,7 @@ async fn a_full_mailbox_hands_the_message_back() {
     let alone = DriverlessHub::new();
     let mailbox = alone.run::<Puppet>(1, StartMode::Never);
     let envelope =
-        || super::mailbox::Envelope { payload: Bytes::new(), call: None, patience: None, trace: None, shortcut: None };
+        || super::mailbox::Envelope { payload: Bytes::new(), call: None, window: None, trace: None, shortcut: None };
     assert!(mailbox.push(envelope(), 2).is_ok());
     assert!(mailbox.push(envelope(), 2).is_ok());
     assert!(mailbox.push(envelope(), 2).is_err());

@@ -13,7 +13,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::instance::direct::remote::SharedShortcut;
 use crate::instance::mailbox::Envelope;
-use crate::instance::overload::Patience;
+use crate::instance::overload::CallWindow;
 use crate::links::LinkId;
 use crate::runtime::Runtime;
 use crate::runtime::wait::within;
@@ -136,9 +136,9 @@ impl<'a> Receiver<'a> {
             message,
             |id, sequence, kind, Queued { call, payload, trace, deadline, .. }| {
                 let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
-                let patience = deadline.map(|deadline| Patience { since: now, deadline });
+                let window = deadline.map(|deadline| CallWindow { since: now, deadline });
                 let shortcut = call.as_ref().map(|_| shortcut.clone());
-                let envelope = Envelope { payload, call, patience, trace, shortcut };
+                let envelope = Envelope { payload, call, window, trace, shortcut };
                 let accepts = |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
                 let pushed = shared
                     .routes

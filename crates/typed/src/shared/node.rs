@@ -6,11 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
 
 use process_hub_core::id::{Addr, Boot, Member, NodeId};
-use process_hub_core::status::{MemberInfo, MemberState};
+use process_hub_core::status::MemberInfo;
 use process_hub_core::{Time, links};
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
+use crate::instance::presence::PeerWatch;
 use crate::links::ReadBudget;
 use crate::links::keepalive::StallGuard;
 use crate::links::urgent::UrgentMembers;
@@ -81,28 +82,21 @@ impl NodeShared {
         links::holder(&self.members.borrow(), member, addr).is_some()
     }
 
-    /// Whether this incarnation of another node is down, has left or was replaced.
-    pub(crate) fn has_lost(&self, peer: &Member) -> bool {
-        is_lost(&self.members.borrow(), peer)
-    }
-
-    /// Completes when the present incarnation of another node is down, has left or was replaced.
+    /// Completes when the present incarnation of another node is lost.
+    #[cfg_attr(not(feature = "streams"), expect(dead_code, reason = "only streamed replies need this"))]
     pub(crate) fn loss_of(&self, node: &NodeId) -> impl Future<Output = ()> + Send + use<> {
-        let mut members = self.members.subscribe();
-        let known = members.latest().iter().find(|info| info.member.node == *node).cloned();
-        let peer = known.map(|info| info.member).filter(|peer| peer.node != self.member.node);
+        let known = self.members.borrow().iter().find(|info| info.member.node == *node).cloned();
+        let peer = known.and_then(|info| self.watch_peer(&info.member));
         async move {
             let Some(peer) = peer else { return pending().await };
-            let _ = members.wait_for(|members| is_lost(members, &peer)).await;
+            peer.lost().await;
         }
     }
-}
 
-fn is_lost(members: &[MemberInfo], peer: &Member) -> bool {
-    members.iter().any(|MemberInfo { member, state, .. }| {
-        let has_ended = member.boot == peer.boot && matches!(state, MemberState::Down | MemberState::Left);
-        member.node == peer.node && (has_ended || member.boot > peer.boot)
-    })
+    /// `None` if `member` is this node.
+    pub(crate) fn watch_peer(&self, member: &Member) -> Option<PeerWatch> {
+        (member.node != self.member.node).then(|| PeerWatch::new(self.members.subscribe(), member.clone()))
+    }
 }
 
 impl fmt::Debug for NodeShared {

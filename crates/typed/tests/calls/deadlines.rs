@@ -54,7 +54,7 @@ impl Child for Desk {
                 self.handled += 1;
             }
             Ask::Handled => return self.handled,
-            Ask::MillisLeft => return ctx.time_left().map_or(u64::MAX, |left| left.as_millis() as u64),
+            Ask::MillisLeft => return ctx.caller_time_left().map_or(u64::MAX, |left| left.as_millis() as u64),
             Ask::Park => self.parked.push(ctx.reply_later()),
             Ask::Closed => return self.parked.iter().filter(|responder| responder.is_closed()).count() as u64,
             Ask::Release => return self.parked.drain(..).map(|responder| u64::from(responder.send(7))).sum(),

@@ -315,7 +315,8 @@ mod alone {
 
     #[test]
     fn only_attached_tasks_end_with_an_aborted_move() {
-        const AFTER_GRACE: Duration = Idle::REPLY_GRACE.saturating_mul(2);
+        // Longer than a move waits for tasks.
+        const AFTER_GRACE: Duration = Duration::from_secs(40);
 
         let mut child = idle();
         child.with(|_, ctx| {

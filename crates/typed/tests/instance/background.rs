@@ -137,9 +137,8 @@ async fn responders_affect_only_their_own_call() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn handovers_wait_briefly_for_deferred_replies() {
-    let gone = Err(CallError::from(CallRefusal::Gone(id("w"))));
-    for (millis, reply, noted) in [(500, Ok(500), vec![500, 500]), (3_000, gone, vec![])] {
+async fn handovers_wait_for_the_replies_of_tasks() {
+    for millis in [500, 3_000] {
         let (local, remote, other) = local_and_remote().await;
         let moved = async {
             sleep(ms(10)).await;
@@ -151,9 +150,9 @@ async fn handovers_wait_briefly_for_deferred_replies() {
         };
 
         let replies = tokio::join!(local.ask(Work(millis)), remote.ask(Work(millis)), moved);
-        assert_eq!(replies, (reply.clone(), reply, ()));
+        assert_eq!(replies, (Ok(millis), Ok(millis), ()));
         sleep(ms(5_000)).await;
-        assert_eq!(local.ask(Read).await.unwrap(), noted);
+        assert_eq!(local.ask(Read).await.unwrap(), [millis; 2]);
     }
 }
 

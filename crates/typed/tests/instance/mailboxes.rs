@@ -68,7 +68,7 @@ impl Child for Desk {
             }
             Job::ReplyAfter(span) => {
                 let responder = ctx.reply_later();
-                ctx.run_after(span, |_, _| responder.send(None));
+                ctx.run_after(span, |_, _| _ = responder.send(None));
             }
             Job::StreamAfter(span) => return Some(ctx.stream(futures_util::stream::once(sleep(span)))),
             Job::SendToItself => {

@@ -713,9 +713,8 @@ async fn a_stop_reports_its_killed_callback_but_not_its_tasks() {
     assert_eq!(pair.cut_off(), (1, 0));
 }
 
-/// The grace begins only when the running callback has ended.
 #[tokio::test(start_paused = true)]
-async fn tasks_share_the_grace_of_a_handover() {
+async fn a_handover_reports_the_tasks_that_outlast_its_wait() {
     log::listen();
     for migration in handovers() {
         let pair = Pair::new(migration, 3).await;
@@ -725,10 +724,10 @@ async fn tasks_share_the_grace_of_a_handover() {
             pair.cast(number, Act::Task(600 * S)).await;
         }
 
-        assert_eq!(pair.hub.operator().drain(10 * S).await, Ok(0));
+        assert_eq!(pair.hub.operator().drain(31 * S).await, Ok(0));
         assert_eq!(pair.count(0).await, 2);
         assert_eq!(pair.cut_off(), (0, 3));
-        assert!(matches!(&log::about("cut off")[..], [line] if line.contains("REPLY_GRACE")));
+        assert!(matches!(&log::about("cut off")[..], [line] if line.contains("attach_task")));
         assert_eq!(findings(&pair.hub), ["task_cut_off"]);
     }
 }
@@ -737,7 +736,7 @@ async fn tasks_share_the_grace_of_a_handover() {
 async fn a_move_without_handover_reports_its_tasks() {
     let pair = Pair::new(Migration::cold_swap().without_handover(), 1).await;
     pair.cast(0, Act::Task(600 * S)).await;
-    assert_eq!(pair.hub.operator().drain(S).await, Ok(0));
+    assert_eq!(pair.hub.operator().drain(30 * S).await, Ok(0));
     assert_eq!(pair.cut_off(), (0, 1));
 }
 

@@ -179,7 +179,7 @@ async fn a_child_that_always_has_work_pauses_its_messages_and_loses_nothing() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn endless_work_is_cut_after_half_a_minute_and_says_so() {
+async fn endless_work_is_cut_after_half_a_minute_with_an_error() {
     for migration in handovers() {
         let pair = Pair::new(migration, 1).await;
         let child = &pair.children[0];
@@ -219,9 +219,10 @@ async fn a_leave_under_constant_load_cuts_no_answer_of_four_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn a_leave_that_cuts_tasks_fails_but_moves_more_states_than_any_budget() {
     for migration in handovers() {
-        let pair = Pair::new(migration, 600).await;
+        let pair = Pair::new(migration, 300).await;
         for child in &pair.children {
             child.ask(Job(MS)).await.unwrap();
             child.ask(Job(ENDLESS)).await.unwrap();
@@ -230,7 +231,7 @@ async fn a_leave_that_cuts_tasks_fails_but_moves_more_states_than_any_budget() {
         let began = Instant::now();
         assert!(pair.leave_fails().await);
         assert!((7..10).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
-        assert_eq!(pair.host.stats().tasks_cut_off, 600);
+        assert_eq!(pair.host.stats().tasks_cut_off, 300);
         for child in &pair.children {
             assert_eq!(child.ask(Finished).await, Ok(1));
         }

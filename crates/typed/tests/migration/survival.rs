@@ -18,6 +18,17 @@ const SHORT: Duration = Duration::from_millis(500);
 /// Ends after the event.
 const LONG: Duration = Duration::from_secs(12);
 
+/// Outlasts a move's wait for tasks.
+const LONG_TASK: Duration = Duration::from_secs(60);
+
+/// The work that holds a move up. Each sort gets its own run, so that it does not change the fate of the other parts.
+#[derive(Clone, Copy, PartialEq)]
+enum Load {
+    Nothing,
+    Replies,
+    Tasks,
+}
+
 /// Notes each of its parts that has come to its end.
 #[derive(Default, Serialize, Deserialize)]
 struct Subject {
@@ -106,7 +117,7 @@ impl Child for Subject {
             Order::Spawn(span, text) => ctx.spawn(ctx.sleep(span), move |_, (), ctx| note(ctx, &text)),
             Order::ReplyAfter(span) => {
                 let responder = ctx.reply_later();
-                ctx.run_after(span, |_, _| responder.send(()));
+                ctx.run_after(span, |_, _| _ = responder.send(()));
             }
             Order::Work { panics } => {
                 ctx.sleep(SHORT / 2).await;
@@ -159,9 +170,9 @@ struct Seen {
 impl Seen {
     fn cell(&self, row: &str) -> &'static str {
         let count = |text: &str| self.notes.iter().filter(|note| *note == text).count();
-        let of_both = |ended: [bool; 2]| match ended {
+        let of_both = |ended: [bool; 2], wait| match ended {
             [true, true] => "kept",
-            [true, false] => "grace",
+            [true, false] => wait,
             [false, false] => "lost",
             [false, true] => "only the longer one has ended",
         };
@@ -169,8 +180,8 @@ impl Seen {
         match row {
             "running handler" if self.has_handler_replied => "finishes",
             "running handler" => "lost",
-            "deferred replies" => of_both(self.deferred),
-            "tasks" => of_both([count("short task") == 1, count("long task") == 1]),
+            "deferred replies" => of_both(self.deferred, "grace"),
+            "tasks" => of_both([count("short task") == 1, count("long task") == 1], "awaited"),
             "subscribers" => match self.updates[..] {
                 [Update::Event(1, _), Update::Event(2, _)] => "kept",
                 [Update::Event(1, _), Update::Gap, .., Update::Event(1, _)] => "gap",
@@ -201,8 +212,7 @@ fn ready_updates(subscription: &mut Subscription<()>) -> Vec<Update<()>> {
     std::iter::from_fn(|| subscription.next().now_or_never()?).collect()
 }
 
-/// Without `defers`, the child replies at once, so that no deferred reply holds a move up for the tasks.
-async fn run(event: Event, is_hot: bool, defers: bool) -> Seen {
+async fn run(event: Event, is_hot: bool, load: Load) -> Seen {
     let swap = if is_hot {
         Migration::hot_swap().without_handover()
     } else {
@@ -226,8 +236,15 @@ async fn run(event: Event, is_hot: bool, defers: bool) -> Seen {
     subject.call(Order::Publish).await.unwrap();
     sleep(SHORT).await;
 
-    subject.call(Order::Spawn(SHORT, "short task".into())).await.unwrap();
-    subject.call(Order::Spawn(LONG, "long task".into())).await.unwrap();
+    let mut long = LONG;
+    let mut move_timeout = LONG / 4;
+    if load == Load::Tasks {
+        subject.call(Order::Spawn(SHORT, "short task".into())).await.unwrap();
+        subject.call(Order::Spawn(LONG_TASK, "long task".into())).await.unwrap();
+        long = LONG_TASK;
+        move_timeout = LONG_TASK * 2 / 3;
+    }
+
     let happen = async {
         sleep(SHORT / 10).await;
         subject.cast(Order::Note("mailbox".into())).await.unwrap();
@@ -237,7 +254,10 @@ async fn run(event: Event, is_hot: bool, defers: bool) -> Seen {
             Event::Panic => {}
             Event::Crash => nodes[0].0.shutdown().await,
             _ => {
-                let moved = hub.operator().migrate(subject.id(), &nodes[1].1.member().node, LONG / 4).await;
+                let moved = hub
+                    .operator()
+                    .migrate(subject.id(), &nodes[1].1.member().node, move_timeout)
+                    .await;
                 assert_eq!(moved.is_ok(), event != Event::AbortedMove, "{event:?}: {moved:?}");
             }
         }
@@ -246,10 +266,10 @@ async fn run(event: Event, is_hot: bool, defers: bool) -> Seen {
         sleep(SHORT / 20).await;
         subject.call(Order::Work { panics: event == Event::Panic }).await
     };
-    let reply_after = |span| subject.call(Order::ReplyAfter(if defers { span } else { Duration::ZERO }));
-    let (short, long, work, ()) = tokio::join!(reply_after(SHORT), reply_after(LONG), work, happen);
+    let reply_after = |span| subject.call(Order::ReplyAfter(if load == Load::Replies { span } else { Duration::ZERO }));
+    let (short_reply, long_reply, work, ()) = tokio::join!(reply_after(SHORT), reply_after(LONG), work, happen);
 
-    sleep(LONG).await;
+    sleep(long).await;
     subject.call(Order::ShowState).await.unwrap();
     subject.call(Order::Publish).await.unwrap();
     peer.call(Order::Publish).await.unwrap();
@@ -261,7 +281,7 @@ async fn run(event: Event, is_hot: bool, defers: bool) -> Seen {
     let seen = Seen {
         notes: notes.all(),
         has_handler_replied: work.is_ok(),
-        deferred: [short.is_ok(), long.is_ok()],
+        deferred: [short_reply.is_ok(), long_reply.is_ok()],
         updates: ready_updates(&mut subscription),
     };
     for (node, _) in nodes {
@@ -291,10 +311,15 @@ async fn each_cell_of_the_table_holds() {
     let mut wrong = Vec::new();
     for (column, event) in COLUMNS.into_iter().enumerate() {
         for is_hot in [true, false] {
-            let deferring = run(event, is_hot, true).await;
-            let plain = run(event, is_hot, false).await;
+            let deferring = run(event, is_hot, Load::Replies).await;
+            let working = run(event, is_hot, Load::Tasks).await;
+            let plain = run(event, is_hot, Load::Nothing).await;
             for (row, cells) in &table {
-                let seen = if *row == "deferred replies" { &deferring } else { &plain };
+                let seen = match *row {
+                    "deferred replies" => &deferring,
+                    "tasks" => &working,
+                    _ => &plain,
+                };
                 let found = seen.cell(row);
                 if found != cells[column] {
                     wrong.push(format!("{row}, {event:?}, hot: {is_hot}: {found}, not {}", cells[column]));

@@ -50,8 +50,8 @@ impl Runtime for TestRuntime {
 
     fn fill(&self, bytes: &mut [u8]) {
         for byte in bytes {
-            let drawn = RANDOM.fetch_add(0x9e37_79b9_7f4a_7c15, Ordering::Relaxed);
-            *byte = (drawn >> 56) as u8;
+            let drawn = RANDOM.fetch_add(1, Ordering::Relaxed);
+            *byte = xxhash_rust::xxh3::xxh3_64(&drawn.to_le_bytes()) as u8;
         }
     }
 }

@@ -25,7 +25,7 @@ impl Whole {
     #[call]
     fn add(&mut self, amount: u32, responder: Responder<u32>, ctx: &mut Context<Self>) {
         self.total += amount;
-        ctx.run_after(Duration::from_secs(5), |whole, _| responder.send(whole.total));
+        ctx.run_after(Duration::from_secs(5), |whole, _| _ = responder.send(whole.total));
     }
 }
 

@@ -183,7 +183,7 @@ impl Cab {
         trips.insert(ride.clone());
 
         let office = child::<Office, _>(OFFICE, ctx);
-        ctx.spawn(async move { office.book(ride).await }, |_, booked, _| responder.send(booked.is_ok()));
+        ctx.spawn(async move { office.book(ride).await }, |_, booked, _| _ = responder.send(booked.is_ok()));
     }
 
     #[call]

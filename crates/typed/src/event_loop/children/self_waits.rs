@@ -138,7 +138,7 @@ impl Children {
         if must_wait {
             // The core would wait for a serving instance, and so for the end of the sender's callback.
             let envelope = Envelope {
-                patience: None,
+                window: None,
                 payload: payload.clone(),
                 call: None,
                 trace: options.trace.take(),

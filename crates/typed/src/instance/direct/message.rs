@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 
 use crate::child::Child;
 use crate::child::codec::{self, CodecError};
-use crate::instance::overload::Patience;
+use crate::instance::overload::CallWindow;
 use crate::instance::presence::Presence;
 
 /// A type-erased [`Cast`].
@@ -39,7 +39,7 @@ pub(crate) trait AnyCall: Any + Send + Sync {
 /// A message and its reply, in one allocation. Either the instance takes the message or the caller gets it back, so it
 /// is handled at most once.
 pub(crate) struct Call<C: Child> {
-    pub(crate) patience: Patience,
+    pub(crate) window: CallWindow,
     /// Whether the call may have waited for long. The instance reads the clock only for such a call.
     was_slow: AtomicBool,
     state: Mutex<State<C>>,
@@ -73,9 +73,9 @@ pub(crate) enum Answer<C: Child> {
 }
 
 impl<C: Child> Call<C> {
-    pub(crate) fn new(message: C::Message, patience: Patience, is_slow: bool) -> Self {
+    pub(crate) fn new(message: C::Message, window: CallWindow, is_slow: bool) -> Self {
         let state = State { stage: Stage::Queued(message), is_slow, caller: None, presence: None };
-        Self { patience, was_slow: AtomicBool::new(is_slow), state: Mutex::new(state) }
+        Self { window, was_slow: AtomicBool::new(is_slow), state: Mutex::new(state) }
     }
 
     #[inline]

@@ -170,7 +170,7 @@ async fn frozen_instances_return_queued_messages_in_order() {
     // Abort the move: the instance resumes with a new fencing token, and can be frozen for another handover.
     for Queued { call, payload, trace, .. } in queued {
         mailbox
-            .push(crate::instance::mailbox::Envelope { payload, call, patience: None, trace, shortcut: None }, 10)
+            .push(crate::instance::mailbox::Envelope { payload, call, window: None, trace, shortcut: None }, 10)
             .unwrap()
             .into_iter()
             .for_each(std::task::Waker::wake);

@@ -135,7 +135,7 @@ impl DriverlessHub {
         let call = Some(process_hub_core::driver::CallKey { caller: member("n1", 1), number });
         let payload = crate::child::codec::encode_state(message, crate::Encoding::default()).unwrap();
         mailbox
-            .push(Envelope { payload, call, patience: None, trace: None, shortcut: None }, 100)
+            .push(Envelope { payload, call, window: None, trace: None, shortcut: None }, 100)
             .unwrap()
             .into_iter()
             .for_each(Waker::wake);

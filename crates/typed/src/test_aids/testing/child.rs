@@ -15,7 +15,7 @@ use super::executor::Executor;
 use super::{FakeChildren, node_without_driver, or_panic, token};
 use crate::child::codec;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
-use crate::instance::overload::Patience;
+use crate::instance::overload::CallWindow;
 use crate::instance::{Job, run_observed};
 use crate::shared::{ChildReport, Command, Report};
 use crate::{
@@ -135,7 +135,7 @@ impl<C: Child> TestChild<C> {
     }
 
     /// Like [`TestChild::call`], for a caller that gives up after `timeout` and then gets `None`. The child sees that
-    /// deadline in [`Context::time_left`], and its [`Responder`](crate::Responder) closes.
+    /// deadline in [`Context::caller_time_left`], and its [`Responder`](crate::Responder) closes.
     #[track_caller]
     pub fn call_within(&mut self, timeout: Duration, message: C::Message) -> Option<C::Reply> {
         // A late reply to an earlier call is not this call's.
@@ -144,7 +144,7 @@ impl<C: Child> TestChild<C> {
         let call = CallKey { caller: self.host.hub.member().clone(), number: self.host.calls };
         let since = self.host.executor.now();
         let deadline = since + timeout;
-        self.deliver(&message, Some(call), Some(Patience { since, deadline }));
+        self.deliver(&message, Some(call), Some(CallWindow { since, deadline }));
 
         let reply = self.host.wait_until(deadline, self.instance.sequence, |answer| match answer? {
             ChildEvent::Replied { reply, .. } => Some(reply.map_err(ChildError::new)),
@@ -271,18 +271,18 @@ impl<C: Child> TestChild<C> {
     }
 
     #[track_caller]
-    fn deliver(&mut self, message: &C::Message, call: Option<CallKey>, patience: Option<Patience>) {
+    fn deliver(&mut self, message: &C::Message, call: Option<CallKey>, window: Option<CallWindow>) {
         self.host.settle();
         assert_eq!(self.exit_reason(), None, "the instance has ended, and takes no message");
-        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call, patience);
+        self.push(or_panic("the message cannot be sent", codec::encode_message::<C>(message)), call, window);
     }
 
     #[track_caller]
-    fn push(&self, payload: bytes::Bytes, call: Option<CallKey>, patience: Option<Patience>) {
+    fn push(&self, payload: bytes::Bytes, call: Option<CallKey>, window: Option<CallWindow>) {
         let pushed = self
             .instance
             .mailbox
-            .push(Envelope { payload, call, patience, trace: None, shortcut: None }, usize::MAX);
+            .push(Envelope { payload, call, window, trace: None, shortcut: None }, usize::MAX);
         assert!(pushed.is_ok(), "the mailbox is full: let the child work with `advance`");
         pushed.into_iter().flatten().for_each(Waker::wake);
     }
