@@ -83,6 +83,7 @@ impl NodeShared {
     }
 
     /// Completes when the present incarnation of another node is lost.
+    #[cfg_attr(not(feature = "streams"), expect(dead_code, reason = "only streamed replies need this"))]
     pub(crate) fn loss_of(&self, node: &NodeId) -> impl Future<Output = ()> + Send + use<> {
         let known = self.members.borrow().iter().find(|info| info.member.node == *node).cloned();
         let peer = known.and_then(|info| self.watch_peer(&info.member));
