@@ -1,7 +1,6 @@
 //! Makes the changes to local instances and their rows that a leave and its deposits ask for.
 
 use alloc::collections::BTreeMap;
-use core::time::Duration;
 
 use crate::coordinator::Hub;
 use crate::driver::{ExitReason, StopReason};
@@ -11,9 +10,6 @@ use crate::registry::{Key, ME, Row};
 use crate::step::Step;
 use crate::time::Time;
 use crate::wire::protocol::RowState;
-
-/// How long a standby may take to end, if a deposit waits for that.
-pub(super) const TIME_TO_MAKE_WAY: Duration = Duration::from_millis(500);
 
 impl Hub {
     /// Divides the time of this node's leave, which must be over by `deadline`.
@@ -52,12 +48,6 @@ impl Hub {
                 self.emit_stop(step, &local.key, sequence, why);
             }
         }
-    }
-
-    /// A home orders no holder beside an ending instance, and a standby's callbacks may hang.
-    pub(super) fn is_in_way_of_deposit(&self, key: &Key, sequence: u64) -> bool {
-        let is_of_depositor = |row: &Row| self.placement.is_depositor(&self.site, self.site.registry.node_of(row));
-        self.migrations.is_standby(sequence) && self.site.registry.peer_rows(key).any(is_of_depositor)
     }
 
     /// Whether the children have states to hand over, and a member that stays would keep those.

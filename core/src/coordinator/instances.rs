@@ -1,11 +1,12 @@
 //! Starts, promotes, stops and removes local instances. Each of these changes the supervisor, the instance's row, which
 //! is this node's claim on the child, and the parts that know the instance, all in one step.
 
+use core::time::Duration;
+
 use smol_str::SmolStr;
 
 use crate::config::{MoveSettings, limits};
 use crate::coordinator::Hub;
-use crate::coordinator::deposits::TIME_TO_MAKE_WAY;
 use crate::coordinator::rows::RowEnd;
 use crate::driver::{Effect, ExitReason, StopReason};
 use crate::hook::HookEvent;
@@ -19,6 +20,9 @@ use crate::step::Step;
 use crate::wire::protocol::{Act, RowState};
 
 const NODE_IS_FULL: &str = "this node runs 1,048,576 children, which is as many as one may: the hub needs more nodes";
+
+/// How long a standby may take to end, if a deposit waits for that.
+const TIME_TO_MAKE_WAY: Duration = Duration::from_millis(500);
 
 impl Hub {
     /// Starts an instance from the child's winning start, as `act` specifies, and returns its sequence number. Its row
@@ -151,6 +155,12 @@ impl Hub {
 
         step.fx
             .push(Effect::Stop { hub: step.hub.clone(), id: key.id.clone(), sequence, why, deadline });
+    }
+
+    /// A home orders no holder beside an ending instance, and a standby's callbacks may hang.
+    pub(super) fn is_in_way_of_deposit(&self, key: &Key, sequence: u64) -> bool {
+        let is_of_depositor = |row: &Row| self.placement.is_depositor(&self.site, self.site.registry.node_of(row));
+        self.migrations.is_standby(sequence) && self.site.registry.peer_rows(key).any(is_of_depositor)
     }
 
     /// Marks an instance as stopping, and reports that it no longer serves. Returns whether the caller must emit `Stop`

@@ -219,6 +219,11 @@ impl<S: Scenario> Children for Observed<'_, S> {
             .merge(&mut pair.probe, &self.shared.saves[usize::try_from(number(index))?].0)
     }
 
+    /// The probe's state records each message, so even a read changes the pair.
+    fn only_reads(&mut self, _: &Pair<S>, _: &[u8]) -> bool {
+        false
+    }
+
     fn stop(&mut self, pair: Pair<S>, why: StopReason) {
         if pair
             .idle_timeout

@@ -143,12 +143,10 @@ impl World {
         }
     }
 
-    /// Delivers a child event to its node, sometimes only after the node has made other decisions.
     /// Holds a reply back if its caller has given up, as a closed responder does.
     fn unless_expired(&self, host: HostId, sequence: u64, event: ChildEvent) -> ChildEvent {
         let ChildEvent::Replied { call, .. } = &event else { return event };
-        let hub = self.hosts[host].node.hub(self.hub_id());
-        match hub.and_then(|hub| hub.call_deadline(sequence, call)) {
+        match self.hub(host).and_then(|hub| hub.call_deadline(sequence, call)) {
             Some(deadline) if deadline < self.hosts[host].clock.at(self.now) => {
                 ChildEvent::Expired { call: call.clone() }
             }
@@ -156,6 +154,7 @@ impl World {
         }
     }
 
+    /// Delivers a child event to its node, sometimes only after the node has made other decisions.
     pub(super) fn send_child_event(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let rate = if self.healed { 0 } else { self.child_faults.event_delayed };
         let fault = self.dice.roll_for(QuirkKind::ToldLate, rate, Occasion::ChildEvent, host, "");

@@ -22,7 +22,7 @@
 //! | `keeper` | the node that confirms casts while no instance serves |
 //! | `call`, `copies` | one open call, and the copies that can take it |
 //! | `receipts` | shows a member that its plain casts arrive |
-//! | `backlogs`, `backlog`, `queue` | the messages that cannot enter a mailbox yet |
+//! | `backlogs`, `backlog`, `detour`, `queue` | the messages that cannot enter a mailbox yet |
 //! | `callers` | drops duplicates, and keeps recent replies |
 //!
 //! Messages do travel in a circle: a backlog returns a call, the call is sent again, and it enters a backlog. The
