@@ -19,6 +19,8 @@ pub(crate) const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const MAINTENANCE_PAUSE: Duration = Duration::from_millis(200);
+/// A call may itself crash the process that runs it, and each repeat would then end a further node.
+const MAX_LOST_ATTEMPTS: u8 = 2;
 
 /// Numbers this node's calls to one stripe, and tracks which of them still await an answer.
 #[derive(Debug)]
@@ -86,6 +88,8 @@ pub(crate) struct Repeat {
     pause: Duration,
     /// Whether an attempt may have taken effect.
     perhaps: bool,
+    /// How many attempts were under way on a shard when that shard was lost.
+    lost_attempts: u8,
     cause: Option<DurableError>,
 }
 
@@ -126,6 +130,7 @@ impl Repeat {
             longest_attempt: LONGEST_ATTEMPT,
             pause: FIRST_PAUSE,
             perhaps: false,
+            lost_attempts: 0,
             cause: None,
         }
     }
@@ -155,7 +160,11 @@ impl Repeat {
         caller: &impl Caller,
         answer: Result<Answer, CallError>,
     ) -> ControlFlow<Result<Answer, DurableError>, Duration> {
+        let is_lost = matches!(answer, Err(CallError::Refused(CallRefusal::Gone(_))));
+        self.lost_attempts += u8::from(is_lost);
+
         let (error, is_final) = match answer {
+            _ if self.lost_attempts == MAX_LOST_ATTEMPTS => (suspicion(), true),
             // Rule 11: the key stays unused, so an earlier attempt that got no answer may still take effect.
             Ok(Answer::Done(Outcome::Failed(text))) if self.is_named => (DurableError::failed_turn(&text), true),
             Ok(answer @ (Answer::Done(_) | Answer::Delivered(_))) => return Break(Ok(answer)),
@@ -193,6 +202,12 @@ impl Repeat {
     pub(crate) fn rerouted(&mut self) {
         self.pause = FIRST_PAUSE;
     }
+}
+
+fn suspicion() -> DurableError {
+    let text = "its node was lost twice during this request, which may have crashed the process: see the last lines \
+                of those nodes' logs before you try again";
+    DurableError::new(ErrorKind::Timeout, text).perhaps(true)
 }
 
 fn unless_timeout(error: DurableError, cause: Option<DurableError>) -> DurableError {

@@ -71,3 +71,15 @@ fn a_call_waits_through_a_maintenance_without_an_attempt() {
     let failed = fail(TIMEOUT, Some(Maintenance::Restore), &[(Why::Full, true)]);
     assert_eq!(failed, (Maintenance::Restore.error(), TIMEOUT - MAINTENANCE_PAUSE));
 }
+
+#[test]
+fn a_request_is_not_repeated_after_a_second_loss_of_its_node() {
+    let request = Request::new("child".parse().unwrap(), Op::Delete { key: CallKey::Named("key".into()) });
+    let node = Node(Time::ZERO, None);
+    let mut repeat = Repeat::new(&node, 0, &request, TIMEOUT);
+    let lost = || Err(CallRefusal::Gone("shard".parse().unwrap()).into());
+
+    assert!(repeat.answered(&node, lost()).is_continue());
+    let error = repeat.answered(&node, lost()).break_value().unwrap().unwrap_err();
+    assert!(error.may_have_taken_effect() && error.to_string().contains("lost twice"), "{error}");
+}
