@@ -71,6 +71,7 @@ fn admit_encoded<C: Child>(
         return None;
     }
 
+    show_trace(ctx, &envelope);
     let message = match codec::decode_message::<C>(&envelope.payload) {
         Ok(decoded) => unread::take(ctx, decoded, "a message"),
         Err(error) => {
@@ -83,6 +84,17 @@ fn admit_encoded<C: Child>(
     let Some(call) = call else { return Some((message, None)) };
     ctx.call_deadline = window.map_or(NO_DEADLINE, |window| window.deadline);
     Some((message, Some(Caller::Encoded(call, Encoding::of(&payload), shortcut))))
+}
+
+/// Tells a simulation that the child handles this message.
+#[inline]
+fn show_trace<C: Child>(ctx: &Context<C>, envelope: &Envelope) {
+    if process_hub_core::__private::CHECKS_INVARIANTS
+        && let Some(trace) = &envelope.trace
+        && let Some(witness) = &ctx.hub().shared().node.witness
+    {
+        witness.handles(ctx.hub().id(), ctx.sequence(), envelope.call.as_ref(), trace);
+    }
 }
 
 /// Decides about a call, and counts its loss. `is_awaited` is false if the caller is known to have gone.

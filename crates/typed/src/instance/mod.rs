@@ -385,7 +385,6 @@ impl<C: Child> LiveInstance<C> {
                     if self.mailbox.take_room_watch() {
                         self.ctx.hub().shared().report(self.ctx.sequence(), Report::Room);
                     }
-                    self.show_trace(&todo);
                     self.running = self.callback_of(&todo);
 
                     if crate::observe::spans::are_on() {

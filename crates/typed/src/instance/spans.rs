@@ -8,7 +8,7 @@ use process_hub_core::id::ChildId;
 
 use crate::child::{Child, has_begin_serving};
 use crate::instance::background::Event;
-use crate::instance::mailbox::{AcceptState, Envelope, MailboxEntry, NextAction};
+use crate::instance::mailbox::{AcceptState, NextAction};
 use crate::instance::{LiveInstance, Outcome, Todo};
 use crate::observe::spans::{self, Callback, Scope};
 use crate::shared::Hub;
@@ -39,19 +39,6 @@ fn scope<C: Child>(hub: &Hub, id: &ChildId, callback: Callback, sender: Option<T
 }
 
 impl<C: Child> LiveInstance<C> {
-    /// Shows the trace of the next message to a simulation.
-    #[inline]
-    pub(super) fn show_trace(&self, todo: &Todo<C>) {
-        if process_hub_core::__private::CHECKS_INVARIANTS
-            && let Todo::Inbox(NextAction::Message(MailboxEntry::Encoded(Envelope {
-                call, trace: Some(trace), ..
-            }))) = todo
-            && let Some(witness) = &self.ctx.hub().shared().node.witness
-        {
-            witness.handles(self.ctx.hub().id(), self.ctx.sequence(), call.as_ref(), trace);
-        }
-    }
-
     /// The callback that an action runs, if any.
     pub(super) fn callback_of(&mut self, todo: &Todo<C>) -> Option<Callback> {
         Some(match todo {
