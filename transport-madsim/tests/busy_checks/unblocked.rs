@@ -166,9 +166,12 @@ fn has_cause(history: &History, request: &Request) -> bool {
         Answer::Failed { .. } => {
             let is_forced = |leave: &Leave| !leave.has_taker || leave.has_timed_out();
             let mut leaves = history.leaves().map(|(_, leave)| leave);
-            request
-                .deferred
-                .is_some_and(|it| it.length() >= history.children[request.targets[0]].grace)
+            // A deferred reply has the grace, but no more than the first half of a leave.
+            let is_late = |reply: Span| {
+                reply.length() >= history.children[request.targets[0]].grace
+                    || history.leaves().any(|(_, leave)| reply.contains(leave.first_half().to))
+            };
+            request.deferred.is_some_and(is_late)
                 || history.is_interrupted(request.targets[0], span)
                 || leaves.any(|leave| is_forced(leave) && leave.span.widened(NEWS).overlaps(span))
         }
