@@ -92,6 +92,7 @@ fn presumed_dead_copy_has_its_state_merged() {
     assert_eq!(moving.take_effects(), ["new: start"]);
 
     moving.new_copy(ChildEvent::Started);
+    moving.new_copy(ChildEvent::Changed);
     moving.world.cut.clear();
     moving.input(&to, HubInput::MemberUp(old));
     moving.run();

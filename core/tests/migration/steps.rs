@@ -122,8 +122,13 @@ impl Moving {
         loop {
             if let Some((from, to, body)) = self.world.wires.pop_front() {
                 if self.busy
-                    && let HubMessage::Handover { id, source, to: at, attempt, step: HandoverStep::OfferWithId { .. } } =
-                        &body
+                    && let HubMessage::Handover {
+                        id,
+                        source,
+                        to: at,
+                        attempt,
+                        step: HandoverStep::OfferWithId { .. } | HandoverStep::OfferWithPast { .. },
+                    } = &body
                 {
                     let step = HandoverStep::Ack { upto: 0, granted: 0 };
                     let none =

@@ -3,7 +3,7 @@
 use crate::world::build::{direction, handing_over, steer};
 use crate::world::{World, id, node, spec};
 use process_hub_core::config::{HubConfig, Partition};
-use process_hub_core::driver::ExitReason;
+use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::hook::HookKind;
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, RowState};
 use process_hub_core::request::StartOptions;
@@ -76,6 +76,10 @@ fn state_merges_once_despite_raised_boot() {
 #[test]
 fn rejected_state_is_never_reported_delivered() {
     let mut world = two_that_were_apart();
+    for ((_, node), sequence) in world.live.clone() {
+        world.input(node.as_str(), HubInput::Child { sequence, event: ChildEvent::Changed });
+    }
+
     world.takes_no_state = true;
     world.loses = Some(|_, _, body| matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. }));
     world.heal();

@@ -47,7 +47,9 @@ fn stop_does_not_confirm_restarted_child() {
     let request = world.request("n3", Request::Stop { hub: hub_id(), ids, options });
     assert_eq!(world.count("n2"), 0);
 
+    // To n1 these children look like starts that the crash has interrupted, so it delays them.
     world.crash("n2");
+    world.run_for(600);
     let again: Vec<ChildId> = on(&world, "n1").into_iter().filter(|child| ended.contains(child)).collect();
     assert!(!again.is_empty(), "n1 has started none of them");
 

@@ -184,19 +184,21 @@ fn an_idle_copy_does_not_remove_another_active_copy() {
 
 #[test]
 fn idle_removals_cause_one_warning_in_each_partition() {
-    let mut world = World::new(&["n1", "n2"]);
+    let mut world = World::new(&["n1", "n2", "n3"]);
     let started = world.start_ok("n1", 60).started;
     let mut pids = started.iter().map(|(_, pids)| &pids[0]).filter(|pid| pid.node.as_str() == "n2");
     let mut remove_two = |world: &mut World| {
         world.run_for(10_000);
-        warnings_during(|| pids.by_ref().take(2).for_each(|pid| idle(world, pid)))
-            .matches("lost=n1")
-            .count()
+        let warnings = warnings_during(|| {
+            pids.by_ref().take(2).for_each(|pid| idle(world, pid));
+            world.run_for(1_000);
+        });
+        warnings.matches("lost=n1").count()
     };
 
     for _ in 0..2 {
         assert_eq!(remove_two(&mut world), 0);
-        world.partition(&["n1"], &["n2"]);
+        world.partition(&["n1"], &["n2", "n3"]);
         assert_eq!(remove_two(&mut world), 1);
         world.heal();
     }

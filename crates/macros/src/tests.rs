@@ -28,7 +28,7 @@ fn every_optional_item_of_the_traits_can_be_overridden() {
             _ => None,
         });
 
-        let from_markers = ["results", "is_result", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD"];
+        let from_markers = ["results", "is_result", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD", "only_reads"];
         // Existing kinds may have constants of their own with these names.
         let from_options = ["MAILBOX_CAPACITY", "IDLE_TIMEOUT"];
         let optional =

@@ -139,6 +139,7 @@ fn add_failed_start(history: &mut History) {
 
 /// Both children are in handlers that wait for each other.
 fn add_cycle(history: &mut History, verb: Verb) {
+    history.tasks.clear();
     history.callbacks.push(callback(1, Occasion::Message, span(19, 27)));
     history.requests.push(request(verb, Some(2), 1, span(20, 25), Answer::TimedOut));
     history.requests.push(request(verb, Some(4), 0, span(20, 25), Answer::TimedOut));
@@ -306,6 +307,7 @@ const CASES: &[(Topic, Change, Change)] = &[
     (
         Topic(Unblocked, Subject::Leaves),
         |it| {
+            it.tasks.clear();
             it.callbacks.push(callback(0, Occasion::Message, span(27, 34)));
             leave(it).span.to = at(34);
         },
@@ -319,6 +321,7 @@ const CASES: &[(Topic, Change, Change)] = &[
     (
         Topic(Unblocked, Subject::Requests),
         |it| {
+            it.tasks.clear();
             it.requests
                 .push(request(Verb::Command, Some(2), 0, span(20, 25), Answer::TimedOut))
         },
