@@ -128,12 +128,16 @@ async fn mingle(cluster: Arc<Cluster>) {
             let Ok(lobby) = hub.get_or_start::<Lobby>(name, ()).await else { return false };
             let Ok(listed) = lobby.guests().await else { return false };
 
+            // A node that restarts with its clock set back takes a higher boot than `member` reports.
             let members = hub.members();
+            let is_member = |hub: &Hub| {
+                let own_view = hub.members();
+                own_view.iter().any(|it| it.node == hub.member().node && members.contains(it))
+            };
+
             let open = cluster.shared::<Open>();
             let open = open.0.lock().unwrap();
-            let here = open
-                .iter()
-                .filter(|(_, (lobby, hub))| *lobby == name && members.contains(hub.member()));
+            let here = open.iter().filter(|(_, (lobby, hub))| *lobby == name && is_member(hub));
             if listed != here.map(|(guest, _)| *guest).collect() {
                 return false;
             }
