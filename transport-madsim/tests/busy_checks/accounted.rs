@@ -66,7 +66,11 @@ fn messages(history: &History, report: &mut Report) {
             from: message.span.from,
             to: message.handled_at.first().copied().unwrap_or_default(),
         };
-        if message.verb == Verb::Call && message.answer == Answer::TimedOut && !history.is_partitioned(late) {
+        // The end of a leave also times out the node's calls, before the deadlines that their children know.
+        let leave = history.nodes[message.node].leave.as_ref();
+        let is_cut_short = leave.is_some_and(|leave| message.span.to >= leave.span.from + leave.timeout);
+        let has_expired = message.verb == Verb::Call && message.answer == Answer::TimedOut && !is_cut_short;
+        if has_expired && !history.is_partitioned(late) {
             let is_awaited = late.to <= message.span.to + NEWS + transfers(history, late);
             report.check(Topic(Promise::Accounted, Subject::Messages), is_awaited, || {
                 format!("a call is handled at {:.2?}, after its caller gave up: {}", late.to, history.describe(number))
