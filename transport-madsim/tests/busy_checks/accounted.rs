@@ -68,7 +68,7 @@ fn messages(history: &History, report: &mut Report) {
         };
         // The end of a leave also times out the node's calls, before the deadlines that their children know.
         let leave = history.nodes[message.node].leave.as_ref();
-        let is_cut_short = leave.is_some_and(|leave| message.span.to >= leave.span.from + leave.timeout);
+        let is_cut_short = leave.is_some_and(|leave| message.span.to + TICK >= leave.span.from + leave.timeout);
         let has_expired = message.verb == Verb::Call && message.answer == Answer::TimedOut && !is_cut_short;
         if has_expired && !history.is_partitioned(late) {
             let is_awaited = late.to <= message.span.to + NEWS + transfers(history, late);

@@ -8,6 +8,8 @@ pub type Time = Duration;
 
 /// How long news takes to reach all nodes.
 pub(super) const NEWS: Duration = Duration::from_secs(1);
+/// The resolution of the simulated timers.
+pub(super) const TICK: Duration = Duration::from_millis(1);
 
 /// The default of `Child::REPLY_GRACE`.
 pub(super) const GRACE: Duration = Duration::from_secs(1);

@@ -17,7 +17,9 @@ const NEXT_SNAPSHOT: Duration = Duration::from_secs(1);
 pub(super) fn judge(history: &History, report: &mut Report) {
     for (number, moving) in history.moved_states() {
         let instance = &history.instances[number];
-        if history.is_partitioned(moving) || !can_be_kept(history, instance.child, moving) {
+        // An instance that is killed at the deadline may end just after its node's leave.
+        let since_kill = Span { from: moving.from.saturating_sub(TICK), ..moving };
+        if history.is_partitioned(moving) || !can_be_kept(history, instance.child, since_kill) {
             continue;
         }
 
