@@ -29,7 +29,7 @@ impl HealRank {
     }
 }
 
-/// What a state and its node have been through. Each duration is an age, since nodes share no clock.
+/// The history of a state and of its node. Each duration is an age, since nodes share no clock.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WirePast {
     /// When the state began from nothing, if a member was lost then.

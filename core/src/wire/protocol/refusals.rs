@@ -23,7 +23,7 @@ pub struct Refusals {
     pub keeping: Keeping,
 }
 
-/// What homes must know of a member's kept states.
+/// A member's report to the homes about its kept states.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Keeping {
     /// The member waits for others to return with their states, so no home should start their children.

@@ -1,4 +1,4 @@
-//! Takes a message out of its mailbox entry, unless nobody waits for it or the child cannot handle it.
+//! Takes a message out of its mailbox entry, unless its caller has gone or the child cannot handle it.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -27,7 +27,7 @@ type SendReply<R> = Box<dyn FnOnce(Outcome<R>) -> bool + Send + Sync>;
 ///
 /// If it is dropped unused, the call fails with `Failed`. If the instance ends first, the call fails with `Gone`.
 ///
-/// The responder is *closed* once nobody waits for it: the call has timed out, the caller's node is lost, or the
+/// The responder is *closed* once no caller waits for it: the call has timed out, the caller's node is lost, or the
 /// instance has ended. A caller on the child's node usually closes it sooner, by dropping the call. A closed responder
 /// does nothing, keeps no child from being idle, and delays no move.
 #[cfg_attr(not(doctest), doc = include_str!("../examples/responder.md"))]
