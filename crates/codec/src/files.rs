@@ -4,7 +4,7 @@
 //! Typed and embedded nodes share this code. It stands here because the core does no I/O, and neither kind of node
 //! should compile the other's driver.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +30,26 @@ pub fn create_dir(dir: &Path) -> io::Result<()> {
         io::ErrorKind::AlreadyExists => io::Error::new(io::ErrorKind::NotADirectory, "it is not a directory"),
         _ => error,
     })
+}
+
+/// Keeps other processes out of a directory, until it is dropped.
+#[derive(Debug)]
+pub struct Lock(File);
+
+impl Lock {
+    /// Creates the lock file at `path`, and locks it.
+    pub fn take(path: &Path) -> Result<Self, TryLockError> {
+        let file = create(path).map_err(TryLockError::Error)?;
+        file.try_lock()?;
+        Ok(Self(file))
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // Closing the file is not enough. A process that another thread is just spawning shares it, and so the lock.
+        drop(self.0.unlock());
+    }
 }
 
 /// The path at which the replacement of a file is written.
@@ -106,6 +126,18 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dropped_lock_is_free_although_its_file_is_still_open() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("lock");
+        let lock = Lock::take(&path).unwrap();
+        assert!(matches!(Lock::take(&path), Err(TryLockError::WouldBlock)));
+
+        let _inherited = lock.0.try_clone().unwrap();
+        drop(lock);
+        Lock::take(&path).unwrap();
+    }
 
     #[test]
     fn parents_of_new_directories_are_synced() {

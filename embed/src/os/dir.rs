@@ -2,7 +2,7 @@
 
 use std::borrow::ToOwned;
 use std::collections::BTreeMap;
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 use std::string::String;
@@ -13,7 +13,7 @@ use std::vec::Vec;
 use std::{format, thread};
 
 use bytes::Bytes;
-use process_hub_codec::__private::files;
+use process_hub_codec::__private::files::{self, Lock};
 
 use crate::{BoxError, Files};
 
@@ -25,7 +25,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub struct Dir {
     path: PathBuf,
-    lock: Arc<File>,
+    lock: Arc<Lock>,
     writes: BTreeMap<String, Receiver<io::Result<()>>>,
 }
 
@@ -90,12 +90,10 @@ impl Drop for Dir {
     }
 }
 
-fn lock(dir: &Path) -> io::Result<File> {
+fn lock(dir: &Path) -> io::Result<Lock> {
     files::create_synced_dir(dir)?;
-    let lock = files::create(&dir.join("lock"))?;
-    match lock.try_lock() {
-        Ok(()) => Ok(lock),
-        Err(TryLockError::WouldBlock) => Err(io::Error::new(ErrorKind::ResourceBusy, "another node uses it")),
-        Err(TryLockError::Error(error)) => Err(error),
-    }
+    Lock::take(&dir.join("lock")).map_err(|error| match error {
+        TryLockError::WouldBlock => io::Error::new(ErrorKind::ResourceBusy, "another node uses it"),
+        TryLockError::Error(error) => error,
+    })
 }

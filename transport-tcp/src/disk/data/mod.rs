@@ -144,8 +144,7 @@ impl DataDir {
         private::create_synced_dir(&dir).map_err(at(&dir))?;
 
         let path = dir.join(LOCK_FILE);
-        let lock = private::create(&path).map_err(at(&path))?;
-        lock.try_lock().map_err(|error| match error {
+        let lock = private::Lock::take(&path).map_err(|error| match error {
             TryLockError::WouldBlock => DataDirError::InUse { dir: dir.clone() },
             TryLockError::Error(source) => DataDirError::Io { path, source },
         })?;
@@ -303,7 +302,7 @@ struct Writer {
     /// The save failures of each hub, for rate-limited logging. Their times are relative to `started_at`.
     log_backoffs: LiteMap<HubId, Trouble>,
     started_at: Instant,
-    _lock: Arc<File>,
+    _lock: Arc<private::Lock>,
 }
 
 impl Writer {

@@ -2,7 +2,7 @@
 //! a large save of the hub's children does not delay them.
 
 use std::ffi::OsString;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
@@ -43,7 +43,7 @@ impl States {
         dir: PathBuf,
         cluster: String,
         found: LiteMap<HubId, SavedState>,
-        lock: Arc<File>,
+        lock: Arc<private::Lock>,
     ) -> io::Result<Self> {
         let queue = Queue::default();
         let (wake, woken) = sync_channel(1);
