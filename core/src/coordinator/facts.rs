@@ -52,8 +52,8 @@ impl Hub {
                 self.migrations.heal.view_changed(step.now, &self.site, &change);
                 if !change.lost.is_empty() {
                     self.ends.member_down();
-                    self.search_suspects(step, &previous_ring, &change);
                 }
+                self.search_suspects(step, &previous_ring, &change);
             }
             Fact::EpochBegan => {
                 self.end_grants();

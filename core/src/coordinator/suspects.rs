@@ -25,6 +25,13 @@ impl Hub {
 
     /// Queues the search ahead of the sweep, after which the lost members' running children have no rows either.
     pub(super) fn search_suspects(&mut self, step: &Step<'_>, ring: &Ring, change: &ViewChange) {
+        // A lock stops all children, and a takeover awaits its view. Those children were not starting anywhere.
+        let awaited_takeover = self.suspects.has_view_shrunk && !change.was_complete;
+        self.suspects.has_view_shrunk = self.site.view.members().len() < change.members_before;
+        if change.lost.is_empty() || change.was_locked || awaited_takeover {
+            return;
+        }
+
         let nodes = change.lost.clone();
         self.suspects.loss = Some(Loss { at: step.now, nodes, ring: ring.clone(), was_settled: change.was_complete });
         self.work.begin_with(Job::Suspect);

@@ -81,3 +81,32 @@ fn an_innocent_suspect_of_two_crashes_serves_within_seconds() {
     assert_eq!(cluster.placed().len(), 13);
     assert!(NODES.iter().all(|node| cluster.hub(node).unwrap().worst_suspect().is_none()));
 }
+
+#[test]
+fn a_node_that_is_cut_off_suspects_no_child() {
+    for partition in ["divergence", "majority:3"] {
+        let mut cluster = Cluster::with(3, |hub| hub.set("partition", partition).unwrap());
+        cluster.start("n1", &Vec::from_iter((0..30).map(|at| format!("c{at}"))));
+        cluster.settle();
+
+        cluster.partition(&[&["n1", "n2"], &["n3"]]);
+        for _ in 0..1_000 {
+            cluster.run_for(Duration::from_millis(10));
+            assert_eq!(cluster.hub("n3").unwrap().worst_suspect(), None, "{partition}");
+        }
+    }
+}
+
+#[test]
+fn a_crash_during_a_lock_makes_no_suspect() {
+    let mut cluster = Cluster::with(5, |hub| hub.set("partition", "majority:5").unwrap());
+    cluster.start("n1", &Vec::from_iter((0..30).map(|at| format!("c{at}"))));
+    cluster.settle();
+    cluster.partition(&[&["n1", "n2"], &["n3", "n4", "n5"]]);
+    cluster.run_for_secs(20);
+    assert!(cluster.is_locked("n1"));
+
+    cluster.crash("n2");
+    cluster.run_for_secs(5);
+    assert_eq!(cluster.hub("n1").unwrap().worst_suspect(), None);
+}

@@ -14,6 +14,7 @@ use crate::sync::stream::Inbound;
 pub(crate) struct ViewChange {
     pub(crate) members_before: usize,
     pub(crate) was_complete: bool,
+    pub(crate) was_locked: bool,
     /// The members that are gone without a leave.
     pub(crate) lost: Vec<NodeId>,
     /// The new members that have run children without this node.

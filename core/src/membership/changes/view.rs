@@ -99,6 +99,7 @@ impl Membership {
         ViewChange {
             members_before: before.len(),
             was_complete: self.topology.view.is_complete(),
+            was_locked: self.quorum.is_locked(),
             lost,
             met,
             joined,

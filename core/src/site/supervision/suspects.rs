@@ -63,6 +63,8 @@ impl Loss {
 pub(crate) struct Suspects {
     all: BTreeMap<Key, Suspect>,
     pub(crate) loss: Option<Loss>,
+    /// Whether the view has fewer members than the one before.
+    pub(crate) has_view_shrunk: bool,
 }
 
 /// The wait differs between children, so that their tries lie apart, and in another order each time.
