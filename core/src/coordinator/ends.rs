@@ -30,6 +30,16 @@ impl Hub {
         let pid = Pid { node: self.site.me.node.clone(), boot: self.site.presence().pid_boot(), sequence };
         // A successor that has never served has only aborted a move. Its child goes on, so a watch must not report it.
         let is_successor = self.migrations.is_standby(sequence) || self.trials.is_on_trial(sequence);
+        let has_served = || {
+            let key = self.site.supervisor.key_of(sequence);
+            key.is_none_or(|key| !self.has_unserved_instance(&key))
+        };
+        // The same holds for a start that a leave has ended.
+        let stop = stop.map(|why| match why {
+            StopReason::Leaving if !has_served() => StopReason::NotNeeded,
+            _ => why,
+        });
+
         let reason = if is_successor && matches!(exit, ExitReason::Error(_)) {
             self.ends
                 .record(sequence, stop.or(Some(StopReason::NotNeeded)), &ExitReason::Shutdown)

@@ -49,7 +49,7 @@ impl Hub {
         }
     }
 
-    fn has_unserved_instance(&self, key: &Key) -> bool {
+    pub(super) fn has_unserved_instance(&self, key: &Key) -> bool {
         let Some(row) = self.site.registry.own_row(key) else { return false };
         let local = self.site.supervisor.get(row.sequence);
         row.state != RowState::Running && local.is_some_and(|local| !local.has_ceased_to_serve)

@@ -723,3 +723,25 @@ async fn a_moving_watch_of_a_child_without_an_instance_awaits_the_next_one() {
     assert_all_learn(&new, &[]).await;
     assert!(actor(&hubs.targets, "t").pid().is_some());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_passes_over_a_start_that_a_leave_has_ended() {
+    let network = Network::slow(Duration::from_millis(2));
+    let leaver = node(&network, "n1", &[]).await;
+    let slow = open_hub(&leaver, "targets", SECOND * 3_600).await;
+    slow.ready().await.unwrap();
+    let target = spec("t", []).restart(Restart::Permanent);
+    slow.start_children([target]).initiate().await.unwrap();
+    sleep(SECOND).await;
+
+    let other = node(&network, "n2", &["n1"]).await;
+    let hub = open_hub(&other, "targets", Duration::ZERO).await;
+    hub.joined().await.unwrap();
+    hub.operator().pause().await.unwrap();
+    let mut watch = hub.watch(&id("t")).await.unwrap();
+
+    leaver.leave(SECOND * 15).await.unwrap();
+    sleep(SECOND * 3).await;
+    assert_eq!(learned(&hub, "t").await, []);
+    assert_eq!((&mut watch).now_or_never(), None);
+}
