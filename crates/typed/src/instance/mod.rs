@@ -250,6 +250,10 @@ async fn begin<C: Child>(job: Job) -> Option<LiveInstance<C>> {
             if ctx.duty == Duty::Beginning {
                 ctx.serve();
             }
+            if mailbox.work_deadline_of_stop().is_some() {
+                // The move has found nothing to hand over, so the instance must not begin to change its state.
+                ctx.duty = Duty::Frozen;
+            }
             idle::set_timer(&mut ctx, &mailbox);
             return Some(LiveInstance::new(child, ctx, mailbox));
         }

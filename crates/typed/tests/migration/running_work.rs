@@ -291,3 +291,35 @@ fn a_test_child_waits_for_its_tasks_as_a_node_does() {
     child.hand_over().unwrap();
     assert_eq!(child.with(|assistant, ctx| (assistant.0, ctx.task_count())), (2, 0));
 }
+
+/// Starts slowly, and then counts the result of a task.
+struct Warmer;
+
+impl Child for Warmer {
+    const KIND: &'static str = "warmer";
+    type Args = ();
+    type Message = ();
+    type Reply = ();
+
+    async fn start((): (), ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        ctx.spawn(async {}, |_, (), _| DONE.set(DONE.get() + 1));
+        ctx.sleep(2 * S).await;
+        Ok(Self)
+    }
+
+    async fn handle(&mut self, (): (), _: &mut Context<Self>) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_that_must_move_during_its_start_handles_no_result() {
+    let config = HubConfig { migration: Migration::cold_swap(), ..config() };
+    let nodes = cluster_of::<Warmer>(&Network::slow(2 * MS), 2, config).await;
+    let hub = &nodes[0].1;
+    let specs = (0..20).map(|number| ChildSpec::of::<Warmer>(format!("w{number}"), ()).unwrap());
+    hub.start_children(specs).initiate().await.unwrap();
+    sleep(S).await;
+
+    assert_eq!(hub.operator().drain(ENDLESS).await, Ok(0));
+    sleep(5 * S).await;
+    assert_eq!(DONE.take(), 20);
+}
