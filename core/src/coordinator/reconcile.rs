@@ -270,8 +270,9 @@ impl Hub {
         }
 
         self.migrations.expire_slots(step.now);
+        let most = THROTTLED_PER_STEP.min(self.site.config().children_per_slice());
         for room in MoveBudget::ALL {
-            for _ in 0..THROTTLED_PER_STEP {
+            for _ in 0..most {
                 if !self.migrations.has_waiting_for(room) || !self.migrations.has_room_in(self.site.config(), room) {
                     break;
                 }
