@@ -9,6 +9,7 @@ mod overload;
 mod recovery;
 mod rolling;
 mod second_faults;
+mod stalls;
 mod suspects;
 mod traffic;
 mod views;

@@ -27,6 +27,10 @@ const ROUNDS_AFTER_SILENCE: u32 = 8;
 /// The rounds after a link was closed. They have the same interval, and so last half a suspicion timeout.
 const ROUNDS_AFTER_CLOSE: u32 = ROUNDS_AFTER_SILENCE / 2;
 
+/// The most that slowness stretches the rounds for a member whose machine refuses connections. After a stall, a later
+/// verdict would miss the other members' `barrier_timeout`, and they would take over this node's children.
+const MAX_FACTOR_AFTER_REFUSAL: u32 = 2;
+
 /// The result of inspecting a datagram before foca applies it.
 #[derive(Debug, Default)]
 pub(super) struct DatagramInspection {
@@ -281,6 +285,8 @@ impl FailureDetector {
             return self.refresh_suspects();
         }
 
+        let was_refused = name.refused_at.is_some_and(|at| at >= call.since);
+        let factor = if was_refused { factor.min(MAX_FACTOR_AFTER_REFUSAL) } else { factor };
         name.is_in_final_probes = true;
         self.request_indirect_probes(&call, facts);
         let next = FinalProbes { rounds_left: call.rounds_left - 1, ..call };
