@@ -45,13 +45,22 @@ struct Gap {
     comparisons: BTreeMap<u32, u64>,
     answered: u64,
     /// A node may drop a first batch. So a violation counts only once the node has acknowledged the stream.
-    is_acknowledged: bool,
+    acknowledgement: Option<Acknowledgement>,
     pending_violation: Option<(&'static str, String)>,
+}
+
+/// The first acknowledgement of a new stream.
+#[derive(Debug)]
+struct Acknowledgement {
+    /// The position of the node's own stream at that time.
+    position: (u32, u64),
+    /// The number of the last grant that is known to precede the acknowledgement, or has been judged.
+    last_grant_number: u64,
 }
 
 impl Gap {
     fn check(&mut self, at: &CheckContext<'_>, step: &'static str, holds: bool, text: impl FnOnce() -> String) {
-        if holds || self.is_acknowledged {
+        if holds || self.acknowledgement.is_some() {
             at.check(step, holds, text);
         } else {
             self.pending_violation = Some((step, text()));
@@ -67,11 +76,11 @@ impl Checks {
             own.note_role(pid.sequence, *role);
         }
 
-        if let Event::Sent(_, body) = event
+        if let Event::Sent(to, body) = event
             && let Some(batch) = at.record.own_batch(at.node.id, body)
         {
             for grant in &batch.grants {
-                own.check_grant(at, grant);
+                own.check_grant(at, to, body, grant);
             }
         }
 
@@ -83,9 +92,11 @@ impl Checks {
                     *gap = Gap { stream_epoch: epoch, since: tick, ..Gap::default() };
                 }
             }
-            Event::Sent(to, HubMessage::BatchAck { epoch, .. }) => {
+            Event::Sent(to, HubMessage::BatchAck { epoch, told, .. }) => {
                 let Some(gap) = own.gaps.get_mut(to).filter(|gap| gap.stream_epoch == *epoch) else { return };
-                gap.is_acknowledged = true;
+                let last_grant_number = own.last_grant_number;
+                gap.acknowledgement
+                    .get_or_insert(Acknowledgement { position: *told, last_grant_number });
                 if let Some((step, text)) = gap.pending_violation.take() {
                     at.check(step, false, || text);
                 }
@@ -148,21 +159,28 @@ impl NodeState {
         }
     }
 
-    /// GAP: a stale home grants nothing. An acknowledgement never overtakes earlier changes, so a grant that follows
-    /// the acknowledgement of a new stream was decided during the gap.
-    fn check_grant(&mut self, at: &CheckContext<'_>, grant: &WireGrant) {
-        if grant.number <= self.last_grant_number {
-            return;
-        }
-
-        self.last_grant_number = grant.number;
+    /// GAP: a stale home grants nothing. An acknowledgement names the position behind all earlier changes, so a grant
+    /// that follows the acknowledgement of a new stream was decided during the gap. A custom strategy may omit a batch,
+    /// which is then first sent as a repeat, so the position counts and not the time of sending.
+    fn check_grant(&mut self, at: &CheckContext<'_>, to: &Member, body: &HubMessage, grant: &WireGrant) {
+        self.last_grant_number = self.last_grant_number.max(grant.number);
         if grant.act.is_none() || grant.view.0 != at.node.view_hash {
             return;
         }
 
         for (member, _) in at.node.stable_peers(at.record) {
-            let Some(gap) = self.gaps.get(member).filter(|gap| gap.is_acknowledged) else { continue };
-            at.check("GAP", gap.answered > 0, || {
+            let Some(gap) = self.gaps.get_mut(member) else { continue };
+            let Some(ack) = gap.acknowledgement.as_mut().filter(|ack| ack.last_grant_number < grant.number) else {
+                continue;
+            };
+            let is_earlier = match *body {
+                HubMessage::Batch { .. } if member != to => continue,
+                HubMessage::Batch { epoch, number, .. } => (epoch, number) < ack.position,
+                _ => false,
+            };
+
+            ack.last_grant_number = grant.number;
+            at.check("GAP", is_earlier || gap.answered > 0, || {
                 format!("the node grants for {} before comparing with {member}", grant.id)
             });
         }
