@@ -204,11 +204,13 @@ impl Replay<'_> {
         // A subscription may begin during the publisher's move, or continue one that has moved without a state.
         let began = Span { from: subscription.since, to: subscription.since }.widened(NEWS);
         let mut publishers = history.instances_of(child);
-        let is_beginning = !has_events
-            && (may_inherit
-                || publishers.any(|(_, it)| {
-                    Span { to: it.serves_since.unwrap_or(it.lifetime.to), ..it.lifetime }.overlaps(began)
-                }));
+        let is_moving = publishers.any(|(_, it)| {
+            let starting = Span { to: it.serves_since.unwrap_or(it.lifetime.to), ..it.lifetime };
+            // A move goes on while the state waits, also between two tries.
+            let waiting = Span { from: it.lifetime.to, to: history.continued_at(it).unwrap_or_default() };
+            starting.overlaps(began) || waiting.from < waiting.to && waiting.overlaps(began)
+        });
+        let is_beginning = !has_events && (may_inherit || is_moving);
 
         let since = subscription.last_event_at;
         let is_allowed =
