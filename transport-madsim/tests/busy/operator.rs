@@ -20,8 +20,9 @@ use crate::busy_checks::{Child, History, Leave, Losses, Readiness, Span, Verb};
 
 /// The clients that send at other times than those of the acts.
 pub(super) const CLIENTS: usize = 4;
-/// Longer than any timer or task, and than the delivery of an event or a report.
-const SILENCE: Duration = Duration::from_millis(3_500);
+/// Longer than any timer or task, and than the delivery of an event or a report. A subscriber that has moved asks a
+/// publisher that is gone for 5 s, before it gets its gap.
+const SILENCE: Duration = Duration::from_millis(5_500);
 /// How long the operator waits for a new node to prove itself.
 const PROOF_AWAITED: Duration = Duration::from_secs(90);
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
