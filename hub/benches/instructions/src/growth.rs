@@ -89,7 +89,7 @@ fn ticks(children: usize) -> Result<usize> {
     let all = cluster.hub.children().group::<Ticker>();
 
     cluster.count(async || {
-        all.call(false).await;
+        assert_eq!(all.call(false).await.replies().count(), children);
         tokio::time::sleep(2 * PERIOD * TICKS as u32).await;
         Ok(())
     })?;

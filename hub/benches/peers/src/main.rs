@@ -1,7 +1,7 @@
 //! Benchmarks that compare ProcessHub with kameo, ractor, bare tokio and an earlier commit of ProcessHub. `hub/benches/run`
 //! builds and runs them.
 //!
-//! Each measurement runs in fresh processes with tokio's default runtime, and prints its figures as `name value` lines.
+//! Each measurement runs in fresh processes with tokio's default runtime or one thread, and prints its figures as `name value` lines.
 //! The code uses only the API of the commit in `.ci/previous-release`, so that it builds against that commit too.
 
 mod calls;
@@ -12,6 +12,7 @@ mod placement;
 mod plot;
 mod process;
 mod serial;
+mod subscriptions;
 mod sweep;
 mod table;
 mod turns;
@@ -27,6 +28,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let result = match &args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["measure", "one-thread", measurement @ ..] => measure_on_one_thread(measurement),
         ["measure", measurement @ ..] => measure(measurement),
         options => turns::run(options),
     };
@@ -59,6 +61,17 @@ async fn measure(measurement: &[&str]) -> Result<()> {
         ["node", name, ref join @ ..] => process::serve(process::node(name, join).await?).await,
         ["timed-node", name, join] => process::serve(serial::node(name, Some(join)).await?).await,
         _ => Err(format!("there is no measurement `{}`", measurement.join(" ")).into()),
+    }
+}
+
+/// Runs a measurement of processor time, to which idle threads would add.
+#[tokio::main(flavor = "current_thread")]
+async fn measure_on_one_thread(measurement: &[&str]) -> Result<()> {
+    match *measurement {
+        ["quiet"] => subscriptions::quiet().await,
+        ["events", nodes] => subscriptions::events(nodes.parse()?).await,
+        ["kameo-events"] => subscriptions::kameo_events().await,
+        _ => Err(format!("there is no measurement `{}` on one thread", measurement.join(" ")).into()),
     }
 }
 

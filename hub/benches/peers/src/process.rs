@@ -83,6 +83,11 @@ pub fn now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
+/// The resident bytes of this process.
+pub fn memory() -> Result<f64> {
+    Ok(memory_stats::memory_stats().ok_or("no memory figures")?.physical_mem as f64)
+}
+
 pub async fn open(node: &NodeHandle) -> Result<Hub> {
     Ok(node.hub(HubConfig::new("bench".parse()?)).child::<Echo>().start().await?)
 }
@@ -106,7 +111,7 @@ pub async fn serve(node: NodeHandle) -> Result<()> {
             ["start", count] => tokio::spawn(start(hub.clone(), count.parse()?)).await??,
             ["placed", nodes, children] => placed(&hub, nodes.parse()?, children.parse()?)?,
             ["check", children] => placement.check(&hub, children.parse()?)?,
-            ["memory"] => memory_stats::memory_stats().ok_or("no memory figures")?.physical_mem as f64,
+            ["memory"] => memory()?,
             ["processor"] => cpu_time::ProcessTime::now().as_duration().as_secs_f64(),
             ["used", task] => crate::serial::take_used(task.parse()?),
             ref other => return Err(format!("unknown command {other:?}").into()),
