@@ -125,7 +125,7 @@ async fn start_many<C: Child<Args = ()>>(hub: &Hub, count: usize) -> Result<Vec<
 
 /// Reports the share of a core that two nodes use, while one subscribes to each child of the other.
 pub async fn quiet() -> Result<()> {
-    let nodes = cluster(&[100, 0]).await?;
+    let nodes = cluster(&[1, 0]).await?;
     let mut subscriptions = Vec::new();
     for name in start_many::<Room>(&nodes[0].1, QUIET_SUBSCRIPTIONS).await? {
         subscriptions.push(nodes[1].1.child_ref::<Room>(name)?.subscribe().await?);
@@ -140,7 +140,7 @@ pub async fn quiet() -> Result<()> {
 
 /// Reports the memory and the time of subscribing children on this many nodes.
 pub async fn events(size: usize) -> Result<()> {
-    let nodes = cluster(&vec![100; size]).await?;
+    let nodes = cluster(&vec![1; size]).await?;
     let hub = &nodes[0].1;
     let room = hub.get_or_start::<Room>("room", ()).await?;
     let names = start_many::<Listener>(hub, LISTENERS).await?;
