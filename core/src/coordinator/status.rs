@@ -64,8 +64,8 @@ impl Hub {
 
     /// One of the states that wait on this node for an instance that can begin to serve.
     #[must_use]
-    pub(crate) fn waiting_state(&self) -> Option<WaitingState<'_>> {
-        self.migrations.waiting_state()
+    pub(crate) fn waiting_state(&self, now: Time) -> Option<WaitingState<'_>> {
+        self.migrations.waiting_state(now)
     }
 
     /// The number of the last write that the driver has confirmed with

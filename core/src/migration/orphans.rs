@@ -77,7 +77,7 @@ impl Migrations {
         source.stage_deadline = None;
         source.identity = transfer.state.clone();
         source.set_snapshot(snapshot);
-        source.wait_as_deposit();
+        source.wait_as_deposit(now);
         taker.inherited_state = Some(source);
 
         // A sender that returns from a lock must not go on with its own copy of this state.

@@ -30,6 +30,8 @@ pub(super) struct Wait {
     reason: SmolStr,
     /// The pause after the next failure on this node.
     pause: Duration,
+    /// When the wait becomes news to operators. A healthy leave deposits states too, whose children serve a moment later.
+    shown_from: Time,
 }
 
 /// One of the states that wait on a node.
@@ -57,14 +59,14 @@ impl Site {
 }
 
 impl Source {
-    pub(super) fn wait_as_deposit(&mut self) {
+    pub(super) fn wait_as_deposit(&mut self, now: Time) {
         self.is_deposit = true;
-        self.begin_wait(SmolStr::new_static(DEPOSITED));
+        self.begin_wait(SmolStr::new_static(DEPOSITED)).shown_from = now + SLOW_CALLBACK;
     }
 
     fn begin_wait(&mut self, reason: SmolStr) -> &mut Wait {
         let pause = self.wait.as_ref().map_or(MIN_PAUSE, |wait| wait.pause);
-        self.wait.insert(Wait { reason, pause })
+        self.wait.insert(Wait { reason, pause, shown_from: Time::ZERO })
     }
 }
 
@@ -82,12 +84,13 @@ impl Migrations {
         self.inherits(sequence) || self.source(sequence).is_some_and(|source| source.wait.is_some())
     }
 
-    pub(crate) fn waiting_state(&self) -> Option<WaitingState<'_>> {
-        let mut retried = self
+    pub(crate) fn waiting_state(&self, now: Time) -> Option<WaitingState<'_>> {
+        let retried = self
             .retrying
             .iter()
             .filter_map(|sequence| self.taker(*sequence)?.inherited_state.as_ref());
-        let source = self.sources.first_waiting().or_else(|| retried.next())?;
+        let is_shown = |source: &&Source| source.wait.as_ref().is_some_and(|wait| wait.shown_from <= now);
+        let source = self.sources.first_waiting().into_iter().chain(retried.take(1)).find(is_shown)?;
         let count = self.sources.waiting_len() + self.retrying.len();
         Some(WaitingState { id: &source.key.id, reason: &source.wait.as_ref()?.reason, count })
     }

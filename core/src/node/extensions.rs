@@ -101,7 +101,7 @@ pub trait HubExt {
     #[must_use]
     fn slow_successors(&self) -> Option<(&ChildId, usize)>;
     #[must_use]
-    fn waiting_state(&self) -> Option<WaitingState<'_>>;
+    fn waiting_state(&self, now: Time) -> Option<WaitingState<'_>>;
     #[must_use]
     fn many_forgotten(&self) -> Option<usize>;
     #[must_use]
@@ -190,8 +190,8 @@ impl HubExt for Hub {
     }
 
     #[inline]
-    fn waiting_state(&self) -> Option<WaitingState<'_>> {
-        Hub::waiting_state(self)
+    fn waiting_state(&self, now: Time) -> Option<WaitingState<'_>> {
+        Hub::waiting_state(self, now)
     }
 
     #[inline]

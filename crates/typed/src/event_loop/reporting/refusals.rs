@@ -55,7 +55,7 @@ pub(crate) fn report(core: &process_hub_core::Hub, hub: &Hub) {
         Layer::of(hub).warn(FINDING_TTL, Symptom::new("suspect_child", "", &message, &remedy));
     }
 
-    if let Some(WaitingState { id, reason, count, .. }) = core.waiting_state() {
+    if let Some(WaitingState { id, reason, count, .. }) = core.waiting_state(hub.runtime().now()) {
         let message =
             format!("no instance of {id} serves, and its state waits here: {reason}; states that wait: {count}");
         let remedy = format!(

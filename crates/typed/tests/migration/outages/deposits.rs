@@ -504,3 +504,20 @@ async fn snapshots_do_not_run_far_ahead_of_their_deposits() {
     let stopped_early = stopped_early.await.unwrap();
     assert!((4_096..5_000).contains(&stopped_early), "{stopped_early}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn deposits_that_serve_soon_raise_no_finding() {
+    let mut cluster = Cluster::crowded(&cold(), &["n1", "n2"]).await;
+    cluster.inject(fault(Prepare, Takes(seconds(3))));
+    cluster.inject(fault(Begin, Takes(seconds(1))));
+
+    let (leaver, _) = cluster.nodes.remove("n2").unwrap();
+    let watch = async {
+        for _ in 0..200 {
+            sleep(Duration::from_millis(100)).await;
+            assert!(!cluster.has_finding("n1", "state_waits"));
+        }
+    };
+    tokio::join!(leave_without_signals(&leaver, TIMEOUT), watch).0.unwrap();
+    assert!(leaver.leave_account().unwrap().to_string().contains("keepers=n1"));
+}
