@@ -101,6 +101,11 @@ fn half_a_handover_or_a_misspelt_callback_gets_a_warning() {
         ("fn accept_handover(&mut self, state: State) {}", Some("without `prepare_handover`")),
         ("fn begin_serving(&mut self) {}", Some("add a `ServeCause`")),
         ("fn watch_ended(&mut self) {}", Some("take a `ChildId` and an `EndReason`")),
+        ("type Subscriber = u8; fn subscriber_arived(&mut self) {}", Some("name it `subscriber_arrived`")),
+        (
+            "type Subscriber = u8; fn subscriber_arrived(&mut self, id: Id, it: u8) {} fn subscriber_left(&self) {}",
+            Some("name it `subscriber_departed`"),
+        ),
         ("fn prepare_handoff(&mut self) {}", Some("name it `prepare_handover`")),
         ("fn prepare_handover(&mut self) {} fn accept_handover(&mut self, state: State) {}", None),
         ("fn role_change(&self) {} #[call] fn begin_service(&self) { self.role_change() }", None),

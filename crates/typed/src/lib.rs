@@ -190,5 +190,5 @@ pub mod prelude {
         Migration, Needs, Responder, ServeCause, SpecExt, StartCause, State, StopCause, TaskKey,
     };
     #[cfg(feature = "streams")]
-    pub use crate::{Presence, Publisher, Streamed, SubscriberId, Update};
+    pub use crate::{Presence, Publisher, ReplyStream, Streamed, SubscriberId, Update};
 }

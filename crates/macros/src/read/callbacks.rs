@@ -5,7 +5,7 @@ use quote::ToTokens;
 use syn::{FnArg, ImplItem, ImplItemFn, ReturnType, Signature, Type, Visibility, parse_quote, parse_quote_spanned};
 
 use super::method::context_name;
-use super::{Errors, Kind, MacroKind, types};
+use super::{Errors, Kind, MacroKind, name_of, types};
 
 /// The callbacks that return a future, each with the number of its parameters before the context.
 const CALLBACKS: [(&str, usize); 9] = [
@@ -62,10 +62,18 @@ impl Kind {
     }
 
     /// Finds a private method that the block never calls, and whose name differs from a callback's only at the end.
+    /// Beside a `type Subscriber`, that is any `subscriber_…` in place of a missing callback.
     fn misspelling(&self, function: &ImplItemFn) -> Option<String> {
         let name = function.sig.ident.to_string();
         let is_like = |callback: &&str| callback.contains('_') && name.starts_with(&callback[..callback.len() - 3]);
-        let meant = CALLBACKS.into_iter().map(|(callback, _)| callback).find(is_like)?;
+        let mut callbacks = CALLBACKS.into_iter().map(|(callback, _)| callback);
+        let is_missing =
+            |callback: &&str| !self.presence.iter().any(|item| name_of(item).is_some_and(|it| it == callback));
+        let is_of_presence = |callback: &&str| {
+            !self.presence.is_empty() && [&name[..], callback].iter().all(|it| it.starts_with("subscriber_"))
+        };
+        let meant = callbacks.clone().find(is_like);
+        let meant = meant.or_else(|| callbacks.find(|callback| is_of_presence(callback) && is_missing(callback)))?;
         let items = self.block.items.iter().chain(&self.overrides).chain(&self.presence);
         let mentions: usize = items
             .map(|item| item.to_token_stream().to_string().matches(&name).count())
