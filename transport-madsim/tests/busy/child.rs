@@ -704,13 +704,19 @@ where
             return Err(ChildError::new("refused"));
         }
 
-        let leaves_state = turn.occasion == Occasion::Serve && (deed == Deed::Fail || self.has_packed);
+        // The node takes a forgetter's snapshot, which has only its belongings, without a callback.
+        let has_snapshot = self.has_packed || Self::KIND == Forgetter::KIND;
+        let leaves_state = turn.occasion == Occasion::Serve && (deed == Deed::Fail || has_snapshot);
         let end = match deed {
             Deed::Finish => End::Finished,
             _ if !self.has_served => End::FailedToStart,
             _ if leaves_state => End::FailedToResume,
             _ => End::Failed,
         };
+        if end == End::Failed {
+            // An instance that waits to resume can still panic, which takes its state along.
+            self.change(|it| _ = it.end.take_if(|(_, end)| *end == End::FailedToResume));
+        }
         self.set_end(end);
         if deed == Deed::Finish && self.sender.plan.children[self.child].restart != Restart::Permanent {
             let now = record.now();
