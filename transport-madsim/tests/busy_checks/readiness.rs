@@ -98,7 +98,8 @@ fn ready_by_proof(history: &History, node: usize, hub: usize, report: &mut Repor
     }
 }
 
-/// Whether the node serves the child's kind, and another node has failed on that kind since this one joined.
+/// Whether the node serves the child's kind, and another node has failed on that kind since this one joined, in a move
+/// or, for this child, in its return to service.
 fn is_shared(history: &History, node: usize, child: usize, at: Time) -> bool {
     let mut there = history.instances.iter().filter(|it| it.node == node);
     let serves =
@@ -110,7 +111,8 @@ fn is_shared(history: &History, node: usize, child: usize, at: Time) -> bool {
         let is_of_successor =
             instance.serves_since.is_none() && history.predecessor(instance.child, it.span.to).is_some();
         let is_alike = instance.node != node && history.is_same_kind(instance.child, child);
-        it.has_failed && is_of_successor && is_alike && since_join.contains(it.span.to)
+        let is_return = instance.child == child && it.occasion == Occasion::Serve;
+        it.has_failed && (is_of_successor || is_return) && is_alike && since_join.contains(it.span.to)
     });
     serves && has_failed_elsewhere
 }
