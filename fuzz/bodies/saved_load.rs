@@ -11,6 +11,7 @@ use process_hub_typed::core::config::{HubConfig, NodeConfig};
 use process_hub_typed::core::driver::testing::{Host, hub, name};
 use process_hub_typed::core::driver::{Input, Request};
 use process_hub_typed::core::id::ChildId;
+use process_hub_typed::core::saved::apply_changes;
 use process_hub_typed::saved::{SavedFile, SavedPart, SavedState, SavedWriter, StateFile};
 
 /// Checks one fuzz input. If the first byte is odd, the remaining bytes are decoded directly as a `SavedPart` or a
@@ -44,7 +45,21 @@ pub fn run(bytes: &[u8]) {
     if let Ok(file) = SavedFile::read(&writer.into_inner()) {
         assert_eq!(file.parts, parts);
     }
+
+    // A lone change needs a snapshot to apply to.
+    let parts = if parts[0].is_change() {
+        apply_changes([empty_snapshot(), parts].concat())
+    } else {
+        parts
+    };
     restore(parts);
+}
+
+fn empty_snapshot() -> Vec<SavedPart> {
+    let mut host = Host::new(NodeConfig::new(name("n1"), "n1"), 1);
+    host.ask(Request::open_hub(HubConfig::new(hub())));
+    let hub = host.node.hub(&hub()).expect("the hub is open");
+    hub.save_part(&mut hub.begin_saving()).into_iter().collect()
 }
 
 fn restore_state(state: SavedState) {

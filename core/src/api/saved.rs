@@ -3,7 +3,11 @@
 //!
 //! The hub merges a snapshot in the same way as data from a member that had stalled. A snapshot may therefore be old,
 //! and any node of the hub may restore it at any time. Children that any member knows to be stopped stay stopped.
+//!
+//! A large snapshot need not be written again for each change. [`Hub::begin_saving_after`](crate::Hub::begin_saving_after)
+//! yields only the changed children, in parts that a driver appends to the snapshot.
 
+pub(crate) mod changes;
 pub(crate) mod files;
 
 use alloc::collections::VecDeque;
@@ -11,6 +15,8 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
+use self::changes::Change;
+pub use self::changes::apply_changes;
 use crate::api::bounded;
 use crate::id::{Boot, HubId, Member};
 pub use crate::membership::disk::SavedState;
@@ -44,6 +50,9 @@ pub struct SavedPart {
     pub(crate) entries: Vec<WireEntry>,
     /// The pins and the changed metadata of the children in `entries`.
     pub(crate) assigns: WireAttached,
+    /// Set if the part changes an earlier snapshot. Its range is then [`changes::NO_RANGE`].
+    #[serde(skip)]
+    pub(crate) change: Option<Change>,
 }
 
 /// The upper half of `context.lives` in a snapshot. This build only writes the mark. After a rollback, the previous
@@ -51,6 +60,12 @@ pub struct SavedPart {
 const VOUCHING_MARK: u64 = 0x766f_7563;
 
 impl Saving {
+    /// Whether this save has only the changes since the last one.
+    #[must_use]
+    pub fn is_change(&self) -> bool {
+        self.changed.is_some()
+    }
+
     /// Puts [`VOUCHING_MARK`] into all parts.
     pub(crate) fn vouch(&mut self) {
         for context in &mut self.contexts {
@@ -120,12 +135,21 @@ impl SavedPart {
         self.range.1 == u64::MAX
     }
 
+    /// Whether it belongs to no snapshot, but changes the last one. [`apply_changes`] must precede a restore.
+    #[must_use]
+    pub fn is_change(&self) -> bool {
+        self.change.is_some()
+    }
+
     /// Appends the encoded part to `out`.
     ///
     /// # Errors
     /// When a field cannot be encoded. `out` is then unchanged.
     pub fn encode(&self, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-        record::encode(self, out)
+        match &self.change {
+            Some(change) => record::encode(&(self, change), out),
+            None => record::encode(self, out),
+        }
     }
 
     /// Decodes a part, which must take up all of `bytes`.
@@ -133,9 +157,16 @@ impl SavedPart {
     /// # Errors
     /// When the bytes are not a valid part.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        match record::decode(bytes)? {
-            (part, used) if used == bytes.len() => Ok(part),
-            (_, used) => Err(DecodeError::Malformed(alloc::format!("{} bytes too many", bytes.len() - used))),
+        let (mut part, mut used) = record::decode::<Self>(bytes)?;
+        if part.range == changes::NO_RANGE {
+            let (change, len) = record::decode(&bytes[used..])?;
+            part.change = Some(change);
+            used += len;
+        }
+
+        match bytes.len() - used {
+            0 => Ok(part),
+            surplus => Err(DecodeError::Malformed(alloc::format!("{surplus} bytes too many"))),
         }
     }
 }
@@ -152,6 +183,19 @@ pub struct Saving {
     pub(crate) contexts: VecDeque<WireContext>,
     /// The hash at which the next part begins; `None` after the last part.
     pub(crate) next_hash: Option<u64>,
+    /// The position of the registry's journal when the save began.
+    pub(crate) position: u64,
+    /// The hashes of the children that are left to list, if the save has only the changes since the last one.
+    pub(crate) changed: Option<Vec<u64>>,
+    pub(crate) size: SavedSize,
+}
+
+/// The estimated size of a snapshot, and of the changes that follow it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SavedSize {
+    pub(crate) parts: usize,
+    pub(crate) bytes: usize,
+    pub(crate) change_bytes: usize,
 }
 
 /// A saved part was rejected; nothing changed.

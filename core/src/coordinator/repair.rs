@@ -10,12 +10,13 @@ use crate::id::{Member, NodeId};
 use crate::membership::Membership;
 use crate::membership::peers::incarnations::FORGOTTEN_WINDOW;
 use crate::registry::{BUCKETS, Context, Dot};
-use crate::saved::{RestoreError, SavedPart, Saving};
+use crate::saved::{RestoreError, SavedPart, SavedSize, Saving};
 use crate::step::Step;
 use crate::step::outbox::resolve;
 use crate::sync::compare::{AppliedListing, Listing, differing_ranges, list_range, repeat_removals};
 use crate::sync::{save_part, whole_context};
 use crate::wire::protocol::{Phase, WireContext};
+use crate::wire::version::SAVED_CHANGES_SINCE;
 
 /// 2^64 divided by the golden ratio. It spreads a small lineage over all bits of a digest.
 const LINEAGE_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -242,9 +243,28 @@ impl Hub {
             writer: Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() },
             contexts: whole_context(self.site.presence(), &self.site.registry),
             next_hash: Some(0),
+            position: self.site.registry.journal().position(),
+            changed: None,
+            size: SavedSize::default(),
         };
         saving.vouch();
         saving
+    }
+
+    /// Starts a save that may have only the changes since `last`, which is this hub's previous save. The driver appends
+    /// such [parts](SavedPart::is_change) to the stored ones, so it must not have lost any. From time to time the save is
+    /// a whole snapshot again. Does not modify the hub.
+    #[must_use]
+    pub fn begin_saving_after(&self, last: &Saving) -> Saving {
+        let mut saving = self.begin_saving();
+        if self.may_save_changes() {
+            saving.follow(last, &self.site.registry);
+        }
+        saving
+    }
+
+    fn may_save_changes(&self) -> bool {
+        self.protocol() >= SAVED_CHANGES_SINCE
     }
 
     /// Returns the next part of the save, of about 200 KiB; `None` after the last. The hub may handle inputs between
@@ -312,6 +332,7 @@ impl Hub {
             ^ self.site.registry.context().digest()
             ^ self.site.presence().incarnations().digest()
             ^ lineage
+            ^ u64::from(self.may_save_changes())
     }
 }
 

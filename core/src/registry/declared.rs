@@ -7,6 +7,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::attachments::Attachments;
+use super::journal::Journal;
 use super::{BUCKETS, Context, Dot, Key, RangeStart, Record, Registry, Start};
 use crate::hashing::stable_hash;
 use crate::id::{ChildId, Member};
@@ -29,7 +30,7 @@ pub(crate) enum DeclareOutcome {
 }
 
 /// The declared starts in a hash range that ends at `to`.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct ListingPart {
     pub(crate) to: u64,
     /// The starts that the requesting node has already seen.
@@ -40,11 +41,41 @@ pub(crate) struct ListingPart {
     pub(crate) assigned: Vec<(ChildId, Dot, Assignment)>,
     /// The changed metadata of those starts.
     pub(crate) metadata: Vec<(ChildId, Dot, Arc<VersionedMetadata>)>,
+    /// The estimated size of the encoding.
+    pub(crate) bytes: usize,
+}
+
+impl ListingPart {
+    pub(crate) fn add(&mut self, key: &Key, record: &Record, asker: &Context) {
+        for start in record.starts() {
+            if asker.covers(start.dot) {
+                self.seen.push(start.dot);
+                self.bytes += 10;
+            } else {
+                self.unseen.push((start.dot, start.spec.clone()));
+                self.bytes += 16 + start.spec.size();
+            }
+
+            if let Some(assignment) = start.pin() {
+                self.bytes += assignment.size() + key.id.as_str().len() + 10;
+                self.assigned.push((key.id.clone(), start.dot, assignment.clone()));
+            }
+
+            if let Some(metadata) = start.metadata() {
+                self.bytes += metadata.size() + key.id.as_str().len();
+                self.metadata.push((key.id.clone(), start.dot, metadata.clone()));
+            }
+        }
+    }
 }
 
 impl Registry {
     pub(crate) fn context(&self) -> &Context {
         &self.seen
+    }
+
+    pub(crate) fn journal(&self) -> &Journal {
+        &self.journal.0
     }
 
     /// Records as seen all starts of the incarnation `origin` whose counters are at most `last`.
@@ -164,44 +195,18 @@ impl Registry {
     /// `most` visited children. The last limit matters on a joining node, which knows many children's instances but few
     /// of their starts.
     pub(crate) fn listing(&self, from: u64, to: u64, asker: &Context, budget: usize, most: usize) -> ListingPart {
-        let mut part = ListingPart {
-            to,
-            seen: Vec::new(),
-            unseen: Vec::new(),
-            assigned: Vec::new(),
-            metadata: Vec::new(),
-        };
-
-        let mut bytes = 0;
+        let mut part = ListingPart { to, ..ListingPart::default() };
         let mut last = from;
         for (looked, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
             let entries = part.seen.len() + part.unseen.len() + record.starts.len();
-            let full = bytes >= budget || entries > most || looked >= most;
+            let full = part.bytes >= budget || entries > most || looked >= most;
             if full && key.hash != last {
                 part.to = key.hash - 1;
                 break;
             }
 
             last = key.hash;
-            for start in record.starts() {
-                if asker.covers(start.dot) {
-                    part.seen.push(start.dot);
-                    bytes += 10;
-                } else {
-                    part.unseen.push((start.dot, start.spec.clone()));
-                    bytes += 16 + start.spec.size();
-                }
-
-                if let Some(assignment) = start.pin() {
-                    bytes += assignment.size() + key.id.as_str().len() + 10;
-                    part.assigned.push((key.id.clone(), start.dot, assignment.clone()));
-                }
-
-                if let Some(metadata) = start.metadata() {
-                    bytes += metadata.size() + key.id.as_str().len();
-                    part.metadata.push((key.id.clone(), start.dot, metadata.clone()));
-                }
-            }
+            part.add(key, record, asker);
         }
 
         part
@@ -248,6 +253,8 @@ impl Registry {
     }
 
     pub(super) fn update_digests(&mut self, key: &Key, dot: Dot, add: bool) {
+        self.journal.0.record(key.hash, self.declared_count);
+
         let digest = self.start_digest(key, dot) ^ self.pin_digest(key, dot);
         let place = Self::bucket_of(key.hash);
         let bucket = &mut self.bucket_digests[place];

@@ -299,6 +299,7 @@ impl Registry {
             attached.metadata = Some(Box::new(ChangedMetadata { versions: merged.into(), spec }))
         });
         self.update_metadata_digests(key, dot, true);
+        self.journal.0.record(key.hash, self.declared_count);
         AttachOutcome::Applied
     }
 }

@@ -12,6 +12,7 @@ mod audit;
 mod context;
 mod counters;
 mod declared;
+mod journal;
 mod key;
 mod key_map;
 mod metadata;
@@ -34,11 +35,12 @@ use crate::membership::view::ChildSummary;
 use crate::site::supervision::visits::VisitCounter;
 use crate::spec::{ChildSpec, Role};
 use crate::util::sabotage::InjectedDefect;
+use crate::util::uncompared::Uncompared;
 use crate::wire::protocol::{Assignment, RowState};
 
 pub(crate) use attachments::AttachOutcome;
 pub(crate) use context::{ALL_STARTS, Context};
-pub(crate) use declared::{DeclareOutcome, MAX_CONCURRENT_STARTS};
+pub(crate) use declared::{DeclareOutcome, ListingPart, MAX_CONCURRENT_STARTS};
 pub(crate) use key::{Dot, Key};
 use key_map::KeyMap;
 pub(crate) use origins::{MAX_ORIGINS, digest_of_seen};
@@ -143,6 +145,7 @@ pub struct Registry {
     bucket_digests: Vec<u64>,
     root_digest: u64,
     metadata_digests: metadata::Digests,
+    journal: Uncompared<journal::Journal>,
     declared_count: usize,
     /// How many starts have a pin or require labels.
     constrained_start_count: usize,
@@ -162,6 +165,7 @@ impl Registry {
             bucket_digests: alloc::vec![0; BUCKETS],
             root_digest: 0,
             metadata_digests: metadata::Digests::default(),
+            journal: Uncompared::default(),
             declared_count: 0,
             constrained_start_count: 0,
             hosts: alloc::vec![Host::new(me, pid_boot)],

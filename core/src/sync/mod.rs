@@ -9,6 +9,7 @@ mod gossip;
 pub(crate) mod pulls;
 mod recipients;
 mod restore;
+mod save;
 pub(crate) mod stream;
 #[cfg(test)]
 mod tests;
@@ -28,7 +29,7 @@ pub(crate) use broadcast::{StreamOrigin, StreamedState};
 pub(crate) use channel::Channel;
 pub(crate) use context::whole_context;
 pub(crate) use gossip::receive_rumor;
-pub(crate) use restore::save_part;
+pub(crate) use save::save_part;
 
 /// This node's progress in sending its changes to other members, and in repairing the changes that it has missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

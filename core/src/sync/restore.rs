@@ -1,64 +1,17 @@
-//! Saves and restores the set of declared children: see [`crate::saved`].
+//! Restores the set of declared children: see [`crate::saved`].
 
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::HubConfig;
-use crate::membership::Membership;
-use crate::membership::peers::Presence;
-use crate::registry::{Context, Registry};
-use crate::saved::{RestoreError, SavedPart, Saving};
-use crate::step::outbox::OriginTable;
-use crate::sync::compare::{LISTING_BYTES, Listing};
-use crate::sync::{Synchronizer, whole_context};
+use crate::saved::{RestoreError, SavedPart};
+use crate::sync::Synchronizer;
+use crate::sync::compare::Listing;
 use crate::time::Time;
-use crate::wire::protocol::WireContext;
 
 /// How long a joining hub waits for the next part of a restore before it assumes that the driver (the code that reads
 /// the saved parts) has given up.
 const NEXT_PART_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// See [`Hub::save_part`](crate::Hub::save_part).
-pub(crate) fn save_part(membership: &Membership, registry: &Registry, saving: &mut Saving) -> Option<SavedPart> {
-    let from = saving.next_hash?;
-    // If the context needs several parts, those parts are saved ahead of the declared starts.
-    let (context, to) = match saving.contexts.len() {
-        0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
-        _ => (saving.contexts.pop_front().unwrap_or_default(), from),
-    };
-    let context = if sabotaged!(membership.config(), ClaimLater) {
-        inject_claim_later(membership.presence(), registry, context)
-    } else {
-        context
-    };
-
-    let listing = registry.listing(from, to, &Context::default(), LISTING_BYTES, membership.config().saved_part_len());
-    saving.next_hash = listing.to.checked_add(1);
-
-    let mut table = OriginTable::default();
-    let entries = listing.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
-    let assigns = table.attachments_to_wire(registry, listing.assigned, listing.metadata);
-    Some(SavedPart {
-        hub: membership.config().id.clone(),
-        by: saving.writer.clone(),
-        token: membership.quorum().highest_token(),
-        lineage: membership.quorum().known().lineage,
-        range: (from, listing.to),
-        context,
-        origins: table.into_members(),
-        entries,
-        assigns,
-    })
-}
-
-/// Injects `ClaimLater`: a save to disk records the child starts that this node has seen by now (its causal
-/// context), instead of those that it had seen when the save began.
-fn inject_claim_later(presence: &Presence, registry: &Registry, context: WireContext) -> WireContext {
-    match whole_context(presence, registry).pop_back() {
-        Some(now) => WireContext { seen: now.seen, ..context },
-        None => context,
-    }
-}
 
 impl Synchronizer {
     /// Whether a joining hub is waiting for further saved parts. It accepts no member meanwhile: the member could

@@ -16,3 +16,4 @@ pub mod log_backoff;
 pub(crate) mod ordered;
 pub(crate) mod sabotage;
 pub(crate) mod small_map;
+pub(crate) mod uncompared;

@@ -38,6 +38,9 @@ const DEADLINES_SINCE: u16 = 10;
 /// The first version in which the datagrams of subscriptions form sessions. An older node polls, and must be polled.
 pub const PUSHES_SINCE: u16 = 10;
 
+/// Nodes append changes to their saved lists. An older release reads no such list, so a roll must still be able to turn back.
+pub(crate) const SAVED_CHANGES_SINCE: u16 = 10;
+
 /// Before [`DEPOSITS_SINCE`], a waiting state is a failed start whose reason begins with this text.
 const STATE_WAITS: &str = "its state waits: ";
 

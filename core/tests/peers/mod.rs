@@ -13,4 +13,5 @@ mod leaving;
 mod nodes;
 mod readiness;
 mod restoring;
+mod saved_changes;
 mod search;

@@ -6,6 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use process_hub_typed::core::id::{ChildId, HubId};
+use process_hub_typed::core::saved::apply_changes;
 use process_hub_typed::saved::{Outcome, SavedPart, SavedState, SavedStateStore, SavedStore, StateWrite};
 
 use crate::gate::Gate;
@@ -32,7 +33,7 @@ impl Disk {
     }
 
     pub(crate) fn children(&self, hub: &HubId) -> BTreeSet<ChildId> {
-        self.load(hub)
+        apply_changes(self.load(hub))
             .iter()
             .flat_map(SavedPart::children)
             .map(|spec| spec.id.clone())
@@ -54,6 +55,11 @@ impl SavedStore for Disk {
         }
         file.failed |= self.full.is_closed();
 
+        if part.is_change() {
+            file.complete.extend((!file.failed).then_some(*part));
+            return Ok(());
+        }
+
         let last = part.is_last();
         file.partial.push(*part);
         if last && !file.failed {
@@ -61,6 +67,10 @@ impl SavedStore for Disk {
         }
 
         Ok(())
+    }
+
+    fn appends(&self) -> bool {
+        true
     }
 
     fn outcome(&self, hub: &HubId) -> Outcome {

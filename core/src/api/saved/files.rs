@@ -3,6 +3,7 @@
 //!
 //! A file starts with magic bytes and versions, followed by blocks. The first block holds the cluster's name. The file
 //! of the declared children then has one block for each [`SavedPart`], and the state file one for its [`SavedState`].
+//! Changes may follow the last part. A crash can tear the last of them, so each has a prefix that vouches for its length.
 
 use alloc::format;
 use alloc::string::String;
@@ -10,7 +11,7 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{SavedPart, SavedState};
+use super::{SavedPart, SavedState, apply_changes};
 use crate::id::HubId;
 use crate::util::hash::stable_hash;
 use crate::wire::{DecodeError, EncodeError};
@@ -28,6 +29,10 @@ const STATE_MAGIC: &[u8; 8] = b"PHSTATE\0";
 pub const CHILDREN_VERSION: [u8; 2] = [1, 4];
 /// The version of the state file. It need not change when data is added to `SavedState` itself.
 pub const STATE_VERSION: u8 = 1;
+
+/// The prefix of a change has these bytes, and then the length of the block's body with all bits inverted.
+const CHANGE_MAGIC: &[u8; 4] = b"PHCH";
+const CHANGE_PREFIX_LEN: usize = 8;
 
 /// The size of a block's header in bytes: the length and the checksum.
 const HEADER_LEN: usize = 12;
@@ -129,10 +134,38 @@ pub fn begin_children(cluster: &str) -> Result<Vec<u8>, EncodeError> {
 pub fn write_part(part: &SavedPart, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     let mut body = Vec::new();
     part.encode(&mut body)?;
+    if part.is_change() {
+        let length = u32::try_from(body.len()).map_err(|_| EncodeError::TooLarge)?;
+        out.extend_from_slice(CHANGE_MAGIC);
+        out.extend_from_slice(&(!length).to_le_bytes());
+    }
     write_block(&body, out)
 }
 
-/// Reads a file of children: the cluster's name, and at least one part.
+/// Returns the body of the change at `at`, and the offset of the next one. Returns `None` at the end of the file, and
+/// for a last change that a crash has torn. No caller has been told that such a change is saved.
+fn read_change(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, BadBlock> {
+    // A file system may extend the file before it writes the data.
+    let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let rest = bytes.get(at..written).unwrap_or_default();
+    if !rest.starts_with(CHANGE_MAGIC) && !CHANGE_MAGIC.starts_with(rest) {
+        return Err(BadBlock::Damaged("something comes after the last part"));
+    }
+
+    let [_, inverted, length, ..] = rest.as_chunks().0 else { return Ok(None) };
+    let length = u32::from_le_bytes(*length);
+    if length != !u32::from_le_bytes(*inverted) {
+        return Err(BadBlock::Damaged("its length is impossible"));
+    }
+
+    let end = (at + CHANGE_PREFIX_LEN + HEADER_LEN).saturating_add(length as usize);
+    match read_block(bytes, at + CHANGE_PREFIX_LEN) {
+        Err(_) if end >= written => Ok(None),
+        block => block,
+    }
+}
+
+/// Reads a file of children: the cluster's name, and at least one part. The parts include the appended changes.
 ///
 /// # Errors
 /// When the file is damaged, incomplete or in an unknown format.
@@ -158,11 +191,17 @@ pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[
         at = next;
     }
 
-    if at != bytes.len() {
-        return Err(BadFile::Block(at, BadBlock::Damaged("something comes after the last part")));
+    while let Some((body, next)) = read_change(bytes, at).map_err(|bad| BadFile::Block(at, bad))? {
+        let change = SavedPart::decode(body).map_err(|error| BadFile::Unreadable(at, error))?;
+        if !change.is_change() || change.hub != parts[0].hub {
+            return Err(BadFile::Block(at, BadBlock::Damaged("it is no change of this list")));
+        }
+
+        parts.push(change);
+        at = next;
     }
 
-    Ok((String::from_utf8_lossy(cluster).into_owned(), parts))
+    Ok((String::from_utf8_lossy(cluster).into_owned(), apply_changes(parts)))
 }
 
 /// The bytes of a state file.

@@ -3,7 +3,6 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use super::Uncompared;
 use super::recent::RecentReasons;
 use crate::config::limits;
 use crate::driver::{ExitReason, StopReason};
@@ -14,6 +13,7 @@ use crate::site::Site;
 use crate::site::supervision::{Supervisor, describe_exit};
 use crate::step::Step;
 use crate::time::Time;
+use crate::util::uncompared::Uncompared;
 use crate::wire::protocol::HubMessage;
 
 /// The most reasons that wait to be sent. Further questions are dropped, and their senders repeat them.

@@ -63,22 +63,6 @@ fn is_listed(registry: &Registry, key: &Key, pid: &Pid) -> bool {
     rows.any(|row| row.state != RowState::Kept && registry.is_visible(row.host) && registry.pid(row) == *pid)
 }
 
-/// A record of the past. Equality and hashing ignore it, so that a model checker does not tell states apart by it.
-#[derive(Clone, Debug, Default)]
-struct Uncompared<T>(T);
-
-impl<T> PartialEq for Uncompared<T> {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-
-impl<T> Eq for Uncompared<T> {}
-
-impl<T> core::hash::Hash for Uncompared<T> {
-    fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
-}
-
 type Questions<'a> = SmallMap<(&'a Member, Boot), Vec<u64>>;
 
 fn ask(step: &mut Step<'_>, questions: Questions<'_>) {

@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use super::first_marks::FirstMarks;
 use super::past::{End, PastEnds};
-use super::{EndReasons, Questions, RETRY_INTERVAL, Uncompared, WatchAction, ask, next_action};
+use super::{EndReasons, Questions, RETRY_INTERVAL, WatchAction, ask, next_action};
 use crate::config::limits;
 use crate::driver::{Effect, Reply};
 use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
@@ -20,6 +20,7 @@ use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 use crate::time::Time;
+use crate::util::uncompared::Uncompared;
 use crate::wire::protocol::{Phase, RowState};
 
 /// How long a watch waits for a name that the registry lacks. An address can overtake its child's start, and a stop can

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 
 use process_hub_core::__private::files;
 use process_hub_core::Hub;
-use process_hub_core::saved::{SavedPart, Saving};
+use process_hub_core::saved::{SavedPart, Saving, apply_changes};
 
 use super::context::Context;
 use super::event::{Event, Task};
@@ -31,9 +31,25 @@ struct PendingSave {
 /// The data directory.
 #[derive(Clone, Debug, Default)]
 struct Files {
-    /// The encoded parts of the last save that was completed.
+    /// The encoded parts of the last snapshot that was completed, and of the changes since.
     parts: Vec<Vec<u8>>,
     state: Option<Vec<u8>>,
+}
+
+impl Files {
+    fn snapshot(&self) -> Vec<SavedPart> {
+        let decode = |bytes: &Vec<u8>| {
+            SavedPart::decode(bytes).unwrap_or_else(|error| unreachable!("an encoded part decodes: {error}"))
+        };
+        apply_changes(self.parts.iter().map(decode).collect())
+    }
+
+    fn append(&mut self, part: &SavedPart) {
+        let mut bytes = Vec::new();
+        part.encode(&mut bytes)
+            .unwrap_or_else(|error| unreachable!("a declared child has an encoding: {error}"));
+        self.parts.push(bytes);
+    }
 }
 
 /// An `Err` of a method describes a defect of the core.
@@ -44,10 +60,10 @@ pub(super) struct Disk {
     files: Files,
     /// A copy of the files, with the incarnation that ran, or had last run, when the copy was made.
     backup: Option<(u32, Files)>,
-    /// The fingerprint of this incarnation's last save.
-    last_save: Option<u64>,
+    /// This incarnation's last save, with its fingerprint.
+    last_save: Option<(u64, Saving)>,
     pending_save: Option<PendingSave>,
-    to_restore: VecDeque<Vec<u8>>,
+    to_restore: VecDeque<SavedPart>,
     writes: state_file::Writes,
 }
 
@@ -72,8 +88,8 @@ impl Disk {
 
         cx.count("disk_failed");
         let mut file = files::begin_children("cluster").unwrap_or_default();
-        for part in &self.files.parts {
-            files::write_block(part, &mut file).unwrap_or_default();
+        for part in self.files.snapshot() {
+            files::write_part(&part, &mut file).unwrap_or_default();
         }
         self.wipe();
 
@@ -126,8 +142,12 @@ impl Disk {
             cx.count("save_failed");
         } else if let Some(hub) = hub {
             let fingerprint = hub.saved_print();
-            if self.last_save != Some(fingerprint) {
-                self.pending_save = Some(PendingSave { saving: hub.begin_saving(), fingerprint, parts: Vec::new() });
+            if self.last_save.as_ref().is_none_or(|(saved, _)| *saved != fingerprint) {
+                let saving = match self.last_save.take() {
+                    Some((_, last)) => hub.begin_saving_after(&last),
+                    None => hub.begin_saving(),
+                };
+                self.pending_save = Some(PendingSave { saving, fingerprint, parts: Vec::new() });
                 return true;
             }
             cx.count("nothing_to_save");
@@ -146,11 +166,15 @@ impl Disk {
         }
 
         while let Some(part) = hub.save_part(&mut save.saving) {
-            if !save.parts.last().map_or(part.is_first(), |before| part.follows(before)) {
+            if part.is_change() {
+                cx.count("change_appended");
+                self.files.append(&part);
+            } else if save.parts.last().map_or(part.is_first(), |before| part.follows(before)) {
+                save.parts.push(part);
+            } else {
                 return Err("a saved part does not follow the one before it".to_owned());
             }
 
-            save.parts.push(part);
             if is_gradual {
                 self.pending_save = Some(save);
                 let wait = cx.dice.roll(Occasion::Part, self.host, "").span(WRITE_TIMES.0, WRITE_TIMES.1);
@@ -159,18 +183,20 @@ impl Disk {
             }
         }
 
-        self.files.parts = vec![Vec::new(); save.parts.len()];
-        self.last_save = Some(save.fingerprint);
-        for (part, bytes) in save.parts.iter().zip(&mut self.files.parts) {
-            part.encode(bytes)
-                .unwrap_or_else(|error| unreachable!("a declared child has an encoding: {error}"));
+        if !save.saving.is_change() {
+            self.files.parts.clear();
         }
+        for part in &save.parts {
+            self.files.append(part);
+        }
+
+        self.last_save = Some((save.fingerprint, save.saving));
         cx.count("saved");
         Ok(true)
     }
 
     pub(super) fn begin_restore(&mut self) {
-        self.to_restore = self.files.parts.clone().into();
+        self.to_restore = self.files.snapshot().into();
     }
 
     pub(super) fn is_restoring(&self) -> bool {
@@ -178,8 +204,7 @@ impl Disk {
     }
 
     pub(super) fn read_part(&mut self) -> Option<SavedPart> {
-        let part = SavedPart::decode(&self.to_restore.pop_front()?);
-        Some(part.unwrap_or_else(|error| unreachable!("an encoded part decodes: {error}")))
+        self.to_restore.pop_front()
     }
 
     pub(super) fn schedule_read(&self, cx: &mut Context<'_>) {
@@ -202,5 +227,6 @@ impl Disk {
         let is_noticed = incarnation < self.incarnation && is_known;
         cx.count(if is_noticed { "backup_with_state" } else { "backup_restored" });
         self.files = Files { parts, state: state.filter(|_| is_noticed) };
+        self.last_save = None;
     }
 }

@@ -4,7 +4,7 @@
 mod states;
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, BufWriter, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,7 +38,7 @@ const LOCK_FILE: &str = "lock";
 /// node, which locks it while running.
 ///
 /// Each save writes a new file, syncs it, and renames it over the old one, so a crash of the machine leaves either the
-/// old or the new file intact. Writing happens on separate threads, which end with the node.
+/// old or the new file intact. The changes of a large hub are appended to its file instead. Writing happens on separate threads, which end with the node.
 #[derive(Debug)]
 pub struct DataDir {
     saved: Mutex<LiteMap<HubId, Vec<SavedPart>>>,
@@ -219,6 +219,10 @@ impl SavedStore for DataDir {
             })
     }
 
+    fn appends(&self) -> bool {
+        true
+    }
+
     fn outcome(&self, hub: &HubId) -> Outcome {
         match lock_mutex(&self.progress).get(hub) {
             Some(HubProgress { queued_parts: 1.., .. }) => Outcome::Pending,
@@ -297,8 +301,8 @@ struct Writer {
     dir: PathBuf,
     cluster: String,
     progress: Progress,
-    /// The files that are being written.
-    files: LiteMap<HubId, SavedWriter<BufWriter<File>>>,
+    /// Each hub's newest file, unless a write to it has failed.
+    files: LiteMap<HubId, SavedWriter<File>>,
     /// The save failures of each hub, for rate-limited logging. Their times are relative to `started_at`.
     log_backoffs: LiteMap<HubId, Trouble>,
     started_at: Instant,
@@ -344,21 +348,23 @@ impl Writer {
         let hub = part.hub();
         let unfinished = self.temp_path(hub);
         if part.is_first() {
-            let file = BufWriter::new(private::create(&unfinished)?);
+            let file = private::create(&unfinished)?;
             self.files.insert(hub.clone(), SavedWriter::begin(file, &self.cluster)?);
         }
 
         // If an earlier part of this save failed, there is no open file: drop the remaining parts.
         let Some(file) = self.files.get_mut(hub) else { return Ok(()) };
         file.part(part)?;
-        if !part.is_last() {
-            return Ok(());
-        }
 
-        let Some(file) = self.files.remove(hub) else { return Ok(()) };
-        let mut file = file.into_inner();
-        file.flush()?;
-        private::commit(file.get_ref(), &self.dir.join(name(hub)))
+        let path = self.dir.join(name(hub));
+        if part.is_change() {
+            file.get_ref().sync_data()?;
+            // A file that was removed still takes writes.
+            fs::metadata(path)?;
+        } else if part.is_last() {
+            private::commit(file.get_ref(), &path)?;
+        }
+        Ok(())
     }
 
     /// The temporary path of a hub's file while it is being written.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use litemap::LiteMap;
 use process_hub_core::__private::host::saves::{File, MIN_SAVE_PAUSE, pause_after};
 use process_hub_core::id::HubId;
-use process_hub_core::saved::{SavedPart, Saving};
+use process_hub_core::saved::{SavedPart, Saving, apply_changes};
 use process_hub_core::{Hub, Node, Time};
 use tokio::sync::oneshot;
 
@@ -35,6 +35,8 @@ struct HubSaveState {
     /// The fingerprint of the data that was saved last.
     fingerprint: Option<u64>,
     active_save: Option<ActiveSave>,
+    /// The last save, if the store can append changes to it.
+    last_saving: Option<Saving>,
     /// When the saver next checks this hub.
     due_at: Time,
     /// The time since which the store has made no progress with this hub. `hang_logged` is true once the hang has been
@@ -101,7 +103,7 @@ impl Saver {
 
     /// Loads the parts that an earlier incarnation saved for `hub`.
     pub(crate) fn load(&self, hub: &HubId) -> Vec<SavedPart> {
-        self.store.0.load(hub)
+        apply_changes(self.store.0.load(hub))
     }
 
     /// Records that the saved data of `hub` could not be restored completely.
@@ -118,7 +120,8 @@ impl Saver {
     pub(crate) fn open(&mut self, hub: HubId) -> bool {
         let whole = !self.unrestored.contains(&hub);
         if whole {
-            self.hubs.entry(hub).or_default();
+            // A hub that was open before had another registry.
+            self.hubs.entry(hub).or_default().last_saving = None;
         }
         whole
     }
@@ -188,6 +191,17 @@ impl Saver {
                 runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
             }
         }
+
+        // With time left, leave one snapshot without changes, which the previous release reads too.
+        for (id, kept) in self.hubs.iter_mut() {
+            let Some(hub) = node.hub(id) else { continue };
+            if kept.last_saving.take().is_some_and(|last| last.is_change()) {
+                kept.fingerprint = None;
+            }
+            while runtime.now() < until && !kept.try_flush(hub, &self.store, runtime.now()) {
+                runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
+            }
+        }
     }
 }
 
@@ -240,13 +254,17 @@ impl HubSaveState {
         // If the store has lost a save, repeat it. This is checked only between saves, since a save is repeated whole.
         if store.0.outcome(&hub.config().id) == Outcome::Lost {
             self.fingerprint = None;
+            self.last_saving = None;
         }
 
         let fingerprint = hub.saved_print();
         if self.fingerprint != Some(fingerprint) {
             self.dirty_since.get_or_insert(now);
-            self.active_save =
-                Some(ActiveSave { fingerprint, saving: hub.begin_saving(), started_at: now, pending_part: None });
+            let saving = match self.last_saving.take().filter(|_| store.0.appends()) {
+                Some(last) => hub.begin_saving_after(&last),
+                None => hub.begin_saving(),
+            };
+            self.active_save = Some(ActiveSave { fingerprint, saving, started_at: now, pending_part: None });
         }
 
         self.active_save.is_some()
@@ -323,10 +341,11 @@ impl HubSaveState {
 
     /// Ends a save whose parts the store has all accepted. Returns how long it took.
     fn end(&mut self, now: Time) -> Duration {
-        let Some(ActiveSave { fingerprint, started_at: began, .. }) = self.active_save.take() else {
+        let Some(ActiveSave { fingerprint, saving, started_at: began, .. }) = self.active_save.take() else {
             return Duration::ZERO;
         };
         self.fingerprint = Some(fingerprint);
+        self.last_saving = Some(saving);
 
         let took = now.since(began);
         self.submit_duration = Some(took);

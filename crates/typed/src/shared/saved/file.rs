@@ -15,7 +15,7 @@ const PARTS_VERSION: u8 = files::CHILDREN_VERSION[1];
 pub struct SavedFile {
     /// The hub's cluster.
     pub cluster: String,
-    /// All parts, in their order; at least one.
+    /// All parts, in their order; at least one. They include the changes that were appended to the file.
     pub parts: Vec<SavedPart>,
 }
 
@@ -94,7 +94,7 @@ impl<W: Write> SavedWriter<W> {
         Ok(Self { output: to })
     }
 
-    /// Writes the next part. After the last one, the file is whole.
+    /// Writes the next part. After the last one, the file is whole, and changes may follow.
     ///
     /// # Errors
     /// When the write fails. A partial block may remain, which a reader rejects.
@@ -102,6 +102,11 @@ impl<W: Write> SavedWriter<W> {
         let mut block = Vec::new();
         files::write_part(part, &mut block).map_err(io::Error::other)?;
         self.output.write_all(&block)
+    }
+
+    /// The underlying writer.
+    pub fn get_ref(&self) -> &W {
+        &self.output
     }
 
     /// Returns the underlying writer.

@@ -38,6 +38,13 @@ pub trait SavedStore: Send + Sync + 'static {
     /// Returns the part if there is no room.
     fn save(&self, part: Box<SavedPart>) -> Result<(), Box<SavedPart>>;
 
+    /// Whether the store takes the changes of a large hub, which spares it a whole save for each. It then appends each
+    /// [change](SavedPart::is_change) to the last save, and `load` returns them behind that save's parts. After a lost
+    /// part, it must drop all changes until the next first part. Default: false.
+    fn appends(&self) -> bool {
+        false
+    }
+
     /// Whether the parts accepted for `hub` have been written. If a save is lost, for example because the disk is full,
     /// the driver repeats it.
     fn outcome(&self, hub: &HubId) -> Outcome;
