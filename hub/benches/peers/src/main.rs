@@ -13,6 +13,7 @@ mod plot;
 mod process;
 mod serial;
 mod subscriptions;
+mod survey;
 mod sweep;
 mod table;
 mod turns;
@@ -29,6 +30,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let result = match &args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["measure", "one-thread", measurement @ ..] => measure_on_one_thread(measurement),
+        ["measure", "survey", shape, name, size] => survey::measure(shape, name, size),
         ["measure", measurement @ ..] => measure(measurement),
         options => turns::run(options),
     };

@@ -137,7 +137,7 @@ pub fn print(rows: &[Row]) {
 }
 
 /// Keeps at least three digits, so that a reader can check a ratio.
-fn rounded(value: f64) -> String {
+pub fn rounded(value: f64) -> String {
     let decimals = [100.0, 10.0, 1.0, 0.1].iter().filter(|limit| value < **limit).count();
     format!("{value:.decimals$}")
 }

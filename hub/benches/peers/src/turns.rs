@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use crate::{Result, plot, table};
+use crate::{Result, plot, survey, table};
 
 /// The build that a figure comes from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -20,8 +20,8 @@ pub type Figures = BTreeMap<(Side, String), Vec<f64>>;
 /// The benchmarks that `hub/benches/run` starts with `cargo bench`. They print their own tables.
 const ALONE: &str = "handover subscribers topology durable";
 
-const BOTH: &[Side] = &[Side::Now, Side::Before];
-const NOW: &[Side] = &[Side::Now];
+pub const BOTH: &[Side] = &[Side::Now, Side::Before];
+pub const NOW: &[Side] = &[Side::Now];
 
 /// Each benchmark's name, one of its measurements, and the builds that run it.
 const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
@@ -44,7 +44,23 @@ const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
     ("hundred", "rest 100", BOTH),
 ];
 
+/// [`MEASUREMENTS`], and those of the surveys.
+fn all_measurements() -> Vec<(&'static str, String, &'static [Side])> {
+    let mut all = Vec::new();
+    for &(name, measurement, sides) in MEASUREMENTS {
+        all.push((name, measurement.to_owned(), sides));
+    }
+
+    for shape in survey::SHAPES {
+        for (measurement, sides) in shape.measurements() {
+            all.push((shape.name, measurement, sides));
+        }
+    }
+    all
+}
+
 pub fn run(mut options: &[&str]) -> Result<()> {
+    let measurements = all_measurements();
     let mut before = None;
     let mut pairs = 5;
     let mut picture = None;
@@ -56,7 +72,7 @@ pub fn run(mut options: &[&str]) -> Result<()> {
             ["--before", commit, program, rest @ ..] => (before = Some((*commit, Path::new(*program))), rest).1,
             ["--pairs", count, rest @ ..] => (pairs = count.parse().map_err(|_| usage())?, rest).1,
             ["--plot", file, rest @ ..] => (picture = Some(*file), rest).1,
-            [name, rest @ ..] if MEASUREMENTS.iter().any(|(known, ..)| known == name) => (chosen.push(*name), rest).1,
+            [name, rest @ ..] if measurements.iter().any(|(known, ..)| known == name) => (chosen.push(*name), rest).1,
             _ => return Err(usage().into()),
         };
     }
@@ -64,7 +80,7 @@ pub fn run(mut options: &[&str]) -> Result<()> {
     let now = std::env::current_exe()?;
     let mut figures = Figures::new();
     for turn in 0..pairs {
-        for (_, measurement, sides) in MEASUREMENTS.iter().filter(|(name, ..)| chosen.contains(name)) {
+        for (_, measurement, sides) in measurements.iter().filter(|(name, ..)| chosen.contains(name)) {
             // Alternate the order, so that neither build always runs on a machine that the other has warmed.
             for side in sides.iter().cycle().skip(turn).take(sides.len()) {
                 let program = if *side == Side::Now {
@@ -72,7 +88,9 @@ pub fn run(mut options: &[&str]) -> Result<()> {
                 } else {
                     before.map(|(_, program)| program)
                 };
-                for (name, value) in program.map_or(Ok(Vec::new()), |program| measure(program, measurement))? {
+                let Some(program) = program else { continue };
+
+                for (name, value) in measure(program, *side, measurement)? {
                     figures.entry((*side, name)).or_default().push(value);
                 }
             }
@@ -81,12 +99,24 @@ pub fn run(mut options: &[&str]) -> Result<()> {
     }
 
     let rows = table::rows(&figures, before.map_or("", |(commit, _)| commit));
-    table::print(&rows);
+    if !rows.is_empty() {
+        table::print(&rows);
+    }
+
+    for shape in survey::SHAPES.iter().filter(|shape| chosen.contains(&shape.name)) {
+        survey::table::print(shape, &figures, before.map(|(commit, _)| commit));
+    }
+
     picture.map_or(Ok(()), |file| plot::draw(&rows, file))
 }
 
-fn measure(program: &Path, measurement: &str) -> Result<Vec<(String, f64)>> {
-    let output = Command::new(program)
+fn measure(program: &Path, side: Side, measurement: &str) -> Result<Vec<(String, f64)>> {
+    let mut command = Command::new(program);
+    if side == Side::Before {
+        survey::use_earlier_program(&mut command);
+    }
+
+    let output = command
         .arg("measure")
         .args(measurement.split(' '))
         .stderr(Stdio::inherit())
@@ -104,7 +134,7 @@ fn measure(program: &Path, measurement: &str) -> Result<Vec<(String, f64)>> {
 }
 
 fn usage() -> String {
-    let mut names: Vec<&str> = MEASUREMENTS.iter().map(|(name, ..)| *name).collect();
+    let mut names: Vec<&str> = all_measurements().iter().map(|(name, ..)| *name).collect();
     names.dedup();
     format!(
         "usage: hub/benches/run [--before COMMIT] [--pairs N] [--plot FILE] [BENCHMARK...]\nbenchmarks: {} {ALONE}",
