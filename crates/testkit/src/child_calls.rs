@@ -19,7 +19,6 @@ use crate::aims::Activity;
 use crate::cluster::Cluster;
 use crate::coverage::Reached;
 use crate::faults::{DrawnEvent, PlannedFault};
-use crate::log::Event;
 use crate::notes;
 use crate::story::LineKind;
 use crate::transcript::Content;
@@ -190,7 +189,8 @@ struct Passage<'a> {
     node: &'a Watcher,
     sender: ChildId,
     message: Outgoing<'a>,
-    mishap: Option<Mishap>,
+    /// With the number of its fault.
+    mishap: Option<(usize, Mishap)>,
     is_open: bool,
 }
 
@@ -230,7 +230,7 @@ impl Passage<'_> {
         let times_out = self.is_awaited() && matches!(mishap, Mishap::LostReply | Mishap::LostMessage);
         let delay = if times_out { timeout } else { ERROR_DELAY };
         faults.errors_due_at = faults.errors_due_at.max(world.now() + delay);
-        self.mishap = Some(mishap);
+        self.mishap = Some((number, mishap));
     }
 
     async fn run(mut self, transmission: Transmission<'_>) -> Result<Reply, CallError> {
@@ -239,7 +239,7 @@ impl Passage<'_> {
         }
 
         let result = match self.mishap {
-            Some(mishap) => self.suffer(mishap, transmission).await,
+            Some((number, mishap)) => self.suffer(number, mishap, transmission).await,
             None => self.pass(transmission).await,
         };
 
@@ -269,7 +269,7 @@ impl Passage<'_> {
         result
     }
 
-    async fn suffer(&self, mishap: Mishap, transmission: Transmission<'_>) -> Result<Reply, CallError> {
+    async fn suffer(&self, number: usize, mishap: Mishap, transmission: Transmission<'_>) -> Result<Reply, CallError> {
         let deadline = self.node.now() + self.message.options.timeout.min(MAX_TIMEOUT);
         if mishap.is_handled() {
             let result = transmission.await;
@@ -280,7 +280,7 @@ impl Passage<'_> {
             drop(transmission);
         }
 
-        self.log_fault(mishap);
+        self.log_fault(number, mishap);
         if !self.is_awaited() {
             return Ok(Reply::Cast(Ok(())));
         }
@@ -299,7 +299,7 @@ impl Passage<'_> {
         })
     }
 
-    fn log_fault(&self, mishap: Mishap) {
+    fn log_fault(&self, number: usize, mishap: Mishap) {
         let Self { node, sender, message: Outgoing { to, payload, .. }, .. } = self;
         let text = text(payload);
         let line = match mishap {
@@ -309,7 +309,7 @@ impl Passage<'_> {
             Mishap::LostMessage | Mishap::GoneMessage => format!("{text} from {sender} is lost on its way to {to}."),
             _ => format!("{text} from {sender} is refused on its way to {to}."),
         };
-        node.world.log(node.machine, Event::Fault(line));
+        node.world.log_strike(node.machine, DrawnEvent::CallFault(number), line);
     }
 
     fn record(&self, result: &Result<Reply, CallError>) {

@@ -9,7 +9,6 @@ use std::time::Duration;
 use crate::cluster::Cluster;
 use crate::faults::{DrawnEvent, PlannedFault};
 use crate::history::ClusterFault;
-use crate::log::Event;
 use crate::notes;
 use crate::platform::Task;
 use crate::world::{World, lock};
@@ -71,7 +70,7 @@ impl World {
 
         self.record_fault(ClusterFault::Disturbance);
         let line = format!("{} waits {:.2} s longer for {awaited}.", self.actor(machine), span.as_secs_f64());
-        self.log(machine, Event::Fault(line));
+        self.log_strike(machine, DrawnEvent::Delay(number), line);
         Some(self.sleep(span))
     }
 }

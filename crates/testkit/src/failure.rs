@@ -50,6 +50,15 @@ pub enum Promise {
     /// Some seed reaches each situation that `Simulation::require` names. No single run is at fault,
     /// so the failure has no story and no case.
     Reached,
+    /// No task blocks the simulator's thread, so the simulated clock never stands still for 30 s of real time.
+    ClockRuns,
+}
+
+impl Promise {
+    /// Whether the failed run can be repeated, to shrink it and to write its story.
+    pub(crate) fn allows_repeats(self) -> bool {
+        !matches!(self, Self::Deterministic | Self::ClockRuns)
+    }
 }
 
 impl fmt::Display for Promise {
@@ -73,6 +82,7 @@ impl fmt::Display for Promise {
             Self::ConsistentBackup => "a backup holds all durable children as they were at one moment",
             Self::Guarantees => "the hub keeps each guarantee whose conditions the run meets",
             Self::Reached => "some seed reaches each situation that the test requires",
+            Self::ClockRuns => "no task blocks the simulator's thread",
             Self::InboxInOrder => "the messages of an application's transactions take effect in order",
         })
     }

@@ -160,6 +160,7 @@ impl Injection<'_> {
         let redeploys = matches!(family, Fault::Settings | Fault::Upgrade) && machine.running_node().is_some();
         if redeploys || family.is_host_fault() || matches!(family, Fault::Backup | Fault::Move) {
             self.count();
+            lock(&cluster.world.log).note_first_line(self.event);
         }
 
         match family {
@@ -279,7 +280,7 @@ impl Injection<'_> {
 
     fn log_fault(&self, text: String) {
         self.count();
-        self.cluster.world.log(self.fault.machine, Event::Fault(text));
+        self.cluster.world.log_strike(self.fault.machine, self.event, text);
     }
 
     fn log_fault_with_span(&self, text: String) {

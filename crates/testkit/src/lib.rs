@@ -63,6 +63,7 @@ mod sweep;
 mod transcript;
 #[cfg(feature = "turmoil")]
 pub mod turmoil;
+mod watchdog;
 mod witness;
 mod world;
 

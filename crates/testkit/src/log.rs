@@ -77,6 +77,8 @@ pub(crate) struct Log {
     pub(crate) last_sent: Option<Bytes>,
     /// The planned faults that have found something to strike.
     pub(crate) struck_faults: BTreeMap<DrawnEvent, Fault>,
+    /// The position in `events` from which each such fault's lines stand.
+    pub(crate) first_lines: BTreeMap<DrawnEvent, usize>,
 }
 
 impl Log {
@@ -87,6 +89,11 @@ impl Log {
             self.end = self.end.max(now);
             self.events.push((self.end, machine, event));
         }
+    }
+
+    /// Notes that the next line about a fault is this fault's first.
+    pub(crate) fn note_first_line(&mut self, fault: DrawnEvent) {
+        self.first_lines.entry(fault).or_insert(self.events.len());
     }
 
     pub(crate) fn record_violation(&mut self, violation: Violation) {

@@ -207,6 +207,7 @@ impl Future for Spawned {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let Self { process, slot, owner, lateness, .. } = self.get_mut();
+        process.world.interrupt.show_clock(process.world.now());
         process.world.interrupt.pass_on();
         if process.is_killed() {
             return Poll::Pending;

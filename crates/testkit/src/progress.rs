@@ -3,7 +3,6 @@
 
 use std::fmt;
 use std::io::{Write, stderr};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 /// The longest time between two lines of progress, unless one run takes longer.
@@ -56,20 +55,6 @@ impl Progress {
     }
 }
 
-/// Waits for the end of a run, which closes `ended`. Calls `on_slow` if the run outlasts `slow` before its `limit`.
-pub(crate) fn ends_within(ended: &Receiver<()>, slow: Duration, limit: Duration, on_slow: impl FnOnce()) -> bool {
-    let ends = |time| ended.recv_timeout(time) != Err(RecvTimeoutError::Timeout);
-    if limit <= slow {
-        return ends(limit);
-    }
-    if ends(slow) {
-        return true;
-    }
-
-    on_slow();
-    ends(limit - slow)
-}
-
 /// The name of the running test. Rust's test runner names each thread after its test.
 pub(crate) fn test_name() -> String {
     std::thread::current().name().unwrap_or("simulation").to_owned()
@@ -80,18 +65,4 @@ pub(crate) fn test_name() -> String {
 pub(crate) fn print(line: fmt::Arguments<'_>) {
     // Ignore write errors: a panic over a closed standard error would hide the real failure.
     let _ = stderr().write_all(format!("{}: {line}\n", test_name()).as_bytes());
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::mpsc;
-
-    use super::*;
-
-    #[test]
-    fn a_slow_run_is_named_and_goes_on() {
-        let (running, ended) = mpsc::channel();
-        assert!(!ends_within(&ended, Duration::MAX, Duration::ZERO, || panic!("the limit comes first")));
-        assert!(ends_within(&ended, Duration::ZERO, Duration::from_secs(60), || drop(running)));
-    }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use rand::RngExt;
 
 use crate::cluster::{Cluster, WAIT_TIMEOUT};
-use crate::failure::Promise;
+use crate::failure::{Promise, Violation};
 use crate::faults::{DrawnEvent, Fault, Faults, Plan};
 use crate::history::ClusterFault;
 use crate::hosts::HostSpec;
@@ -25,17 +25,21 @@ use crate::machine::{Running, Software};
 use crate::notes;
 use crate::panics::{self, Payload};
 use crate::platform::{Main, Setup};
-use crate::progress::{ends_within, print};
+use crate::progress::print;
 use crate::seeds::Case;
 use crate::store_faults::Outage;
 use crate::transcript::{Difference, Transcript};
+use crate::watchdog::{RunEnd, Watchdog};
 use crate::world::{World, lock, rng_stream};
 
 /// On a slower network, nodes may suspect each other without a fault.
 const HEALTHY_LATENCY: Duration = Duration::from_millis(50);
 
-/// A run that never ends has no report, so the case is printed after this much real time.
+/// A run that never ends has no report, so the case is printed after this much real time. A run fails if its clock
+/// stands still for as long.
 const SLOW_RUN: Duration = Duration::from_secs(30);
+const STANDSTILL_CAUSES: &str = "look for a `spawn_blocking` that does not end, a blocking call on a socket, a lock or a \
+    channel, or a loop that does not await";
 
 pub(crate) type Scenario = Arc<dyn Fn(Arc<Cluster>) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
 
@@ -82,6 +86,16 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
+    /// The run's thread keeps its log, and stays behind until the process ends.
+    fn of_standstill(at: Duration) -> Self {
+        let text = format!("the clock has stood at {at:.3?} for {SLOW_RUN:?} of real time: {STANDSTILL_CAUSES}");
+        let violation = Violation { promise: Promise::ClockRuns, text: text.clone(), source_location: None };
+        Self {
+            log: Log { violation: Some(violation), ..Log::default() },
+            ended: Err(Box::new(text)),
+        }
+    }
+
     /// How a second run of the same case differs from this run.
     pub(crate) fn difference(&self, second: &Self) -> Option<Difference> {
         let transcripts = self.log.transcript.as_ref().zip(second.log.transcript.as_ref());
@@ -113,15 +127,15 @@ impl Runner {
             runner.run_on_this_thread(scenario, own_case, purpose, shared)
         });
 
-        // This thread keeps the time, because madsim hides the real clock from the other.
         let name_case = || {
-            let hint = "if it never ends, look for a loop that does not await, or a wait without a limit";
+            let hint = "if it never ends, look for a wait without a limit";
             print(format_args!("a run has lasted {SLOW_RUN:?} of real time; {hint}. To repeat it: SIM_CASE={case}"));
         };
-        if !ends_within(&ended, SLOW_RUN, limit, name_case) {
-            interrupt.raise();
+        let watchdog = Watchdog { interrupt: &interrupt, limit, patience: SLOW_RUN };
+        match watchdog.watch(&ended, name_case) {
+            RunEnd::Ended => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+            RunEnd::StandsStill => Outcome::of_standstill(Duration::from_micros(interrupt.clock())),
         }
-        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
 
     pub(crate) fn plan(&self, seed: u64) -> Plan {
@@ -305,6 +319,7 @@ impl Runner {
         });
 
         poll_fn(|cx| {
+            cluster.world.interrupt.show_clock(cluster.world.now());
             panics::log(&cluster.world);
 
             // The rest of a failed run would only slow shrinking down.

@@ -30,8 +30,8 @@ use crate::story::{self, printable};
 use crate::sweep::{Budget, Summary};
 use crate::transcript::Difference;
 
-/// Enough seeds to give each family of [`Faults::any`] its turn.
-pub(crate) const DEFAULT_SEEDS: Range<u64> = 0..20;
+/// Many bugs that need a fault at a moment show in about one seed of twenty.
+const DEFAULT_SEEDS: Range<u64> = 0..100;
 /// One in this many seeds runs twice, to check determinism.
 const DETERMINISM_CHECK_EVERY: u64 = 8;
 const NONDETERMINISM_HINT: &str = "something takes time, randomness or an order from outside the simulation. Known causes: \
@@ -73,7 +73,7 @@ pub struct Ran {
 }
 
 impl<S: Simulator> Simulation<S> {
-    /// Creates a simulation with the defaults: three nodes, seeds 0 to 19, and no faults. Each node runs the hub `sim`
+    /// Creates a simulation with the defaults: three nodes, seeds 0 to 99, and no faults. Each node runs the hub `sim`
     /// with the child kinds that `kinds` registers.
     pub fn of(kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         Self::new(one_hub(kinds))
@@ -438,8 +438,7 @@ impl Search {
             failure.story = story;
         }
 
-        let hard_to_read =
-            is_whole && failure.events > MAX_READABLE_EVENTS && failure.promise != Promise::Deterministic;
+        let hard_to_read = is_whole && failure.events > MAX_READABLE_EVENTS && failure.promise.allows_repeats();
         let smaller = hard_to_read
             .then(|| self.find_smaller_failure(&scenario, &failure, &violation, &mut progress))
             .flatten();
@@ -545,7 +544,7 @@ impl Search {
     fn shrinks(&self, case: &Case, failed: &Log, found: &Violation) -> bool {
         self.shrink_runs > 0
             && case.kept_events.is_none()
-            && found.promise != Promise::Deterministic
+            && found.promise.allows_repeats()
             && (!case.is_recorded() || !self.events(case.seed, failed).is_empty())
     }
 
@@ -636,7 +635,7 @@ impl Search {
         found: Violation,
         dir: Option<&Path>,
     ) -> Box<Failure> {
-        let (violation, log) = if found.promise == Promise::Deterministic {
+        let (violation, log) = if !found.promise.allows_repeats() {
             (found, None)
         } else {
             let purpose = if dir.is_some() { Purpose::Record } else { Purpose::Explain };

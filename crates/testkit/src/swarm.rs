@@ -65,11 +65,10 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::simulation::DEFAULT_SEEDS;
 
     #[test]
-    fn the_default_seeds_give_each_family_a_run_among_at_most_three() {
-        let runs = DEFAULT_SEEDS.map(|seed| families_of(seed, Fault::ALL.to_vec()));
+    fn twenty_seeds_give_each_family_a_run_among_at_most_three() {
+        let runs = (0..20).map(|seed| families_of(seed, Fault::ALL.to_vec()));
         let (few, mixed): (Vec<_>, Vec<_>) = runs.partition(|families| families.len() <= 3);
         assert_eq!(BTreeSet::from_iter(few.concat()), Fault::ALL.iter().copied().collect());
         assert!(mixed.len() == few.len() && mixed.iter().all(|families| families == Fault::ALL));

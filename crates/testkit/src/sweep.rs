@@ -150,6 +150,7 @@ impl Summary {
         if has_faults {
             print(format_args!("{seeds} seeds have tested {}", self.coverage));
             self.report_strikes(possible);
+            print(format_args!("{}", rarest_bug(seeds)));
         }
 
         if has_faults && !self.has_tested_children {
@@ -167,6 +168,16 @@ impl Summary {
 
         self.seeds_run
     }
+}
+
+/// Says how rare a bug must be to have a chance of one in twenty that so many seeds miss it.
+fn rarest_bug(seeds: u64) -> String {
+    let share = 1.0 - 0.05_f64.powf(1.0 / seeds as f64);
+    format!(
+        "{seeds} seeds may have missed a bug that shows in under {:.1} % of all seeds: run more with SIM_SEEDS=0..{}",
+        100.0 * share,
+        seeds.saturating_mul(10)
+    )
 }
 
 #[cfg(test)]
@@ -191,6 +202,13 @@ mod tests {
         assert_eq!(budget.sweep(0..u64::MAX, run, |seed| passed.push(seed)), Err(2));
         passed.sort_unstable();
         assert_eq!(passed, [0, 1, 3, 4]);
+    }
+
+    #[test]
+    fn more_seeds_leave_only_rarer_bugs() {
+        for (seeds, share) in [(1, "95.0 %"), (20, "13.9 %"), (100, "3.0 %"), (3_000, "0.1 %")] {
+            assert!(rarest_bug(seeds).contains(share), "{}", rarest_bug(seeds));
+        }
     }
 
     #[test]

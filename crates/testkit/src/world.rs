@@ -16,6 +16,7 @@ use crate::aims::Activities;
 use crate::child_calls::CallFaults;
 use crate::delays::Delays;
 use crate::failure::{Promise, Violation};
+use crate::faults::DrawnEvent;
 use crate::history::History;
 use crate::interrupt::Interrupt;
 use crate::log::{Event, Log};
@@ -144,6 +145,15 @@ impl World {
     pub(crate) fn log(&self, machine: usize, event: Event) {
         if self.keeps_events {
             lock(&self.log).push(self.now(), machine, event);
+        }
+    }
+
+    /// Logs a line of a planned fault.
+    pub(crate) fn log_strike(&self, machine: usize, fault: DrawnEvent, text: String) {
+        if self.keeps_events {
+            let mut log = lock(&self.log);
+            log.note_first_line(fault);
+            log.push(self.now(), machine, Event::Fault(text));
         }
     }
 

@@ -83,7 +83,7 @@ impl Story {
     /// The lines that the report of this failure prints.
     pub(super) fn excerpt(&self, failure: &str) -> Vec<String> {
         let children = self.children.iter().map(ChildId::as_str).collect();
-        let excerpt = choose(&self.lines, failure, &children);
+        let excerpt = choose(&self.lines, failure, &children, &BTreeSet::new());
         excerpt.lines.iter().map(Line::to_string).chain(excerpt.remark).collect()
     }
 }

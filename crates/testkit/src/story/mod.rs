@@ -22,6 +22,10 @@ use crate::log::{Event, Log};
 use crate::run::Runner;
 use crate::seeds::Case;
 
+const NEEDED: &str = "  <== the failure needs this fault";
+/// With more faults left, shrinking has probably ended early.
+const MAX_NEEDED_FAULTS: usize = 4;
+
 /// Fills in the story of a failure, and writes the run's HTML page into `dir` if one is given.
 pub(crate) fn add_to(failure: &mut Failure, log: &Log, case: &Case, runner: &Runner, dir: Option<&Path>) {
     let mut lines = lines(log);
@@ -38,10 +42,15 @@ pub(crate) fn add_to(failure: &mut Failure, log: &Log, case: &Case, runner: &Run
     }
 
     let children: BTreeSet<&str> = log.children.iter().map(|id| id.as_str()).collect();
-    let excerpt = choose(&lines, &failure.message, &children);
+    let needed = needed_faults(&lines, log, case);
+    let excerpt = choose(&lines, &failure.message, &children, &needed);
 
+    let marked = |line: &Line| {
+        let mark = if needed.contains(&line.event) { NEEDED } else { "" };
+        format!("{line}{mark}")
+    };
     failure.story = lines.iter().map(Line::to_string).collect();
-    failure.excerpt = excerpt.lines.iter().map(Line::to_string).collect();
+    failure.excerpt = excerpt.lines.iter().map(marked).collect();
     failure.excerpt.extend(excerpt.remark.clone());
     if !case.is_recorded() {
         let remark = "(This run uses the direct paths, so the story lacks some messages between children.)";
@@ -49,6 +58,16 @@ pub(crate) fn add_to(failure: &mut Failure, log: &Log, case: &Case, runner: &Run
     }
 
     failure.page = dir.map(|dir| page::write_page(failure, log, &excerpt, runner, dir));
+}
+
+/// The events that begin the faults which shrinking could not remove.
+fn needed_faults(lines: &[Line], log: &Log, case: &Case) -> BTreeSet<usize> {
+    if case.kept_events.is_none() || log.first_lines.len() > MAX_NEEDED_FAULTS {
+        return BTreeSet::new();
+    }
+
+    let first_line = |from: &usize| lines.iter().find(|line| line.event >= *from && line.kind == LineKind::Fault);
+    log.first_lines.values().filter_map(first_line).map(|line| line.event).collect()
 }
 
 fn lines(log: &Log) -> Vec<Line> {

@@ -17,8 +17,6 @@ const RESERVED_LINES: [(LineKind, usize); 3] =
 const GROUP_LINES: usize = 6;
 /// How many fields that differ after a handover the report names.
 const MAX_FIELDS: usize = 2;
-/// How many children the closing remark names.
-const MAX_NAMES: usize = 6;
 
 /// The part of a story that a report prints.
 #[derive(Debug)]
@@ -31,9 +29,10 @@ pub struct Excerpt {
     pub remark: Option<String>,
 }
 
-/// Chooses the lines that best explain the failure's `message`. `children` names all children of the story.
+/// Chooses the lines that best explain the failure's `message`. `children` names all children of the story. The
+/// events in `needed` are kept in any case.
 #[must_use]
-pub fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -> Excerpt {
+pub fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>, needed: &BTreeSet<usize>) -> Excerpt {
     let casts = casts(lines, children);
     let folds = fold(lines, &casts);
     let subject = Subject::find(message, lines, &casts, children, &folds.hidden);
@@ -85,6 +84,7 @@ pub fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -> Excer
     };
 
     let last = last_of(LAST_LINES, &is_related);
+    choice.keep(MAX_LINES, |at| needed.contains(&lines[at].event));
     choice.keep(MAX_LINES, |at| last.contains(&at));
     choice.keep(MAX_LINES, |at| subject.value_lines.contains(&at) && kind(at) != LineKind::Remark);
 
@@ -118,7 +118,7 @@ pub fn choose(lines: &[Line], message: &str, children: &BTreeSet<&str>) -> Excer
     let may_fill = |at| is_short || kind(at) != LineKind::Belonging;
     choice.keep(MAX_LINES, |at| may_fill(at) && concerns_subject(at));
     choice.keep(MAX_LINES, |at| may_fill(at) && acts(at, &subject.peers));
-    choice.keep(MAX_LINES, |at| may_fill(at) && is_related(at));
+    choice.keep(MAX_LINES, |at| is_related(at) && (is_short || casts[at].actor.is_none()));
 
     // Shrinking has left the faults that the failure needs. The first has met the children in the middle of something.
     let fault = choice.kept.iter().copied().find(|at| touching.contains(at));
@@ -202,11 +202,7 @@ fn remark(subject: &Subject<'_>, omitted: usize) -> Option<String> {
         return None;
     }
 
-    let mut names = Vec::from_iter(subject.children.iter().chain(&subject.peers).copied());
-    if names.len() > MAX_NAMES {
-        names.splice(MAX_NAMES.., ["others"]);
-    }
-
+    let names = Vec::from_iter(subject.children.iter().chain(&subject.peers).copied());
     Some(match names[..] {
         [] => format!("(The story leaves out {omitted} lines.)"),
         _ => format!("(The story follows {}, and leaves out {omitted} lines.)", names.join(", ")),
@@ -232,12 +228,29 @@ mod tests {
         (0..len).map(line).collect()
     }
 
+    fn plain_choice(lines: &[Line], message: &str, children: &BTreeSet<&str>) -> Excerpt {
+        choose(lines, message, children, &BTreeSet::new())
+    }
+
     fn excerpt(lines: &[Line], message: &str) -> Vec<Line> {
-        choose(lines, message, &["rent", "desk", "jug"].into()).lines
+        plain_choice(lines, message, &["rent", "desk", "jug"].into()).lines
     }
 
     fn kept(lines: &[Line], message: &str) -> Vec<usize> {
         excerpt(lines, message).iter().map(|line| line.event).collect()
+    }
+
+    #[test]
+    fn the_story_follows_at_most_three_children_and_keeps_a_needed_fault() {
+        let children = ["a", "b", "c", "d", "e", "rent"];
+        let mut lines = story(500, &[(7, Fault, "n9 crashes."), (50, Fault, "Pay from e is lost on its way to rent.")]);
+        for line in &mut lines[100..] {
+            line.text = format!("{} on n1 answers x{} from rent.", children[line.event % 7 % 4], line.event);
+        }
+
+        let excerpt = choose(&lines, "rent fails", &children.into(), &[7].into());
+        assert!(excerpt.remark.unwrap().starts_with("(The story follows rent, a, e, and"));
+        assert_eq!(excerpt.lines[0].event, 7);
     }
 
     #[test]
@@ -323,7 +336,7 @@ mod tests {
             };
         }
 
-        let excerpt = choose(&lines, "rent is stuck", &["rent"].into());
+        let excerpt = plain_choice(&lines, "rent is stuck", &["rent"].into());
         let kept = Vec::from_iter(excerpt.lines.iter().map(|line| line.event));
         assert!(kept.len() == MAX_LINES && kept.contains(&799), "{kept:?}");
         assert!(excerpt.lines.iter().filter(|line| line.kind == Belonging).count() <= GROUP_LINES);
@@ -334,10 +347,10 @@ mod tests {
     fn the_cause_includes_the_fault_that_follows_its_aim() {
         let special = [(0, Step, "rent on n2 pays."), (1, Fault, "n2 begins a write."), (2, Fault, "n2 crashes.")];
         let mut lines = story(4, &special);
-        assert_eq!(choose(&lines, "rent fails", &["rent"].into()).cause, [0, 1]);
+        assert_eq!(plain_choice(&lines, "rent fails", &["rent"].into()).cause, [0, 1]);
 
         lines[2].at = lines[1].at;
-        assert_eq!(choose(&lines, "rent fails", &["rent"].into()).cause, [0, 1, 2]);
+        assert_eq!(plain_choice(&lines, "rent fails", &["rent"].into()).cause, [0, 1, 2]);
     }
 
     #[test]
@@ -377,7 +390,7 @@ mod tests {
         let texts = Vec::from_iter(children.iter().map(|child| format!("{child} on n1 sets timer 0 for 2s.")));
         let special = Vec::from_iter(texts.iter().enumerate().map(|(at, text)| (at, Belonging, text.as_str())));
 
-        let chosen = choose(&story(6, &special), "ride-3 fails", &children.iter().map(String::as_str).collect());
+        let chosen = plain_choice(&story(6, &special), "ride-3 fails", &children.iter().map(String::as_str).collect());
         assert!(chosen.lines.iter().any(|line| line.text == texts[3]));
     }
 

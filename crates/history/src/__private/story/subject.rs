@@ -1,5 +1,6 @@
 //! Finds the children and the values that a failure is about.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Line, LineKind};
@@ -8,6 +9,8 @@ use super::{Line, LineKind};
 const MAX_VALUE_LINES: usize = 10;
 /// Up to this many lines of faults are probably all needed for the failure, so the story follows their children too.
 const FEW_FAULTS: usize = 8;
+/// A reader cannot follow more children at once.
+const MAX_FOLLOWED: usize = 3;
 
 /// The children in one line.
 pub(super) struct Cast<'a> {
@@ -98,8 +101,32 @@ impl<'a> Subject<'a> {
             peers.extend(faults.iter().flat_map(|at| &casts[*at].parties));
         }
 
-        Self { peers: &peers - &children, children, is_named, value_lines }
+        let children = most_involved(&children, MAX_FOLLOWED, &children, lines, casts);
+        let peers = most_involved(&(&peers - &children), MAX_FOLLOWED - children.len(), &children, lines, casts);
+        Self { children, is_named, peers, value_lines }
     }
+}
+
+/// Up to `most` of the candidates: first the parties to a fault, then those with the most lines about `subject`.
+fn most_involved<'a>(
+    candidates: &BTreeSet<&'a str>,
+    most: usize,
+    subject: &BTreeSet<&str>,
+    lines: &[Line],
+    casts: &[Cast<'a>],
+) -> BTreeSet<&'a str> {
+    let mut involvement = BTreeMap::<&str, (bool, usize)>::new();
+    for (line, cast) in lines.iter().zip(casts).filter(|(_, cast)| !cast.mentioned.is_disjoint(subject)) {
+        for party in &cast.parties {
+            let (is_struck, count) = involvement.entry(party).or_default();
+            *is_struck |= line.kind == LineKind::Fault;
+            *count += 1;
+        }
+    }
+
+    let mut ranked = Vec::from_iter(candidates.iter().copied());
+    ranked.sort_by_key(|child| Reverse(involvement.get(child)));
+    ranked.into_iter().take(most).collect()
 }
 
 /// The parties to the acts of `children`, and the children whose acts mention one of them.
