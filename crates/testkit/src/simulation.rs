@@ -32,8 +32,10 @@ use crate::transcript::Difference;
 
 /// Many bugs that need a fault at a moment show in about one seed of twenty.
 const DEFAULT_SEEDS: Range<u64> = 0..100;
-/// One in this many seeds runs twice, to check determinism.
+/// One in this many seeds runs twice, to check determinism. A cause of differences shows in most seeds, so the later seeds
+/// are checked less often.
 const DETERMINISM_CHECK_EVERY: u64 = 8;
+const LATER_DETERMINISM_CHECK_EVERY: u64 = 64;
 const NONDETERMINISM_HINT: &str = "something takes time, randomness or an order from outside the simulation. Known causes: \
     `select!` or `watch` without `--cfg tokio_unstable`; rand 0.8, fastrand, or the hashers of hashbrown and ahash; a \
     `static` that outlives a run; threads and files; and on turmoil also any unseeded generator, the order of a \
@@ -327,8 +329,8 @@ impl<S: Simulator> Simulation<S> {
     }
 
     /// Runs `scenario` once for each seed, on a cluster whose nodes all see each other as members, and have their
-    /// quorum. Every eighth seed runs twice,
-    /// and both runs must have the same messages and replies at the same times. So the scenario and the
+    /// quorum. Every eighth of the first 64 seeds runs twice, and every 64th after those.
+    /// Both runs must have the same messages and replies at the same times. So the scenario and the
     /// children must get their time and randomness only from the simulation.
     ///
     /// A failing seed, its story before shrinking, and the progress of shrinking are written directly to standard error,
@@ -471,7 +473,12 @@ impl Search {
 
     /// Runs a case, and some cases twice.
     fn run_case(&self, scenario: &Scenario, case: Case) -> Result<Log, Box<FailedRun>> {
-        let purpose = if case.seed.is_multiple_of(DETERMINISM_CHECK_EVERY) {
+        let every = if case.seed < LATER_DETERMINISM_CHECK_EVERY {
+            DETERMINISM_CHECK_EVERY
+        } else {
+            LATER_DETERMINISM_CHECK_EVERY
+        };
+        let purpose = if case.seed.is_multiple_of(every) {
             Purpose::Compare
         } else {
             Purpose::Search

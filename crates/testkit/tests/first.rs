@@ -43,6 +43,5 @@ fn no_seat_is_sold_twice() {
         .hub(|config| config.migration = Migration::hot_swap())
         .faults(Faults::planned())
         .require([Reached::Success, Reached::Move, Reached::AbortedMove])
-        .seeds(0..10)
         .run(sell);
 }

@@ -161,3 +161,15 @@ fn nodes_meet_in_a_plain_turmoil_simulation() {
     }
     sim.run().unwrap();
 }
+
+#[test]
+#[ignore = "long"]
+fn a_lasting_blocking_task_fails_the_run() {
+    let scenario = async |cluster: Arc<sim::Cluster>| {
+        let (_jobs, worker) = std::sync::mpsc::channel::<()>();
+        tokio::task::spawn_blocking(move || worker.recv());
+        cluster.sleep(Duration::from_secs(1)).await;
+    };
+    let failure = Simulation::of(|hub| hub).nodes(1).try_run(scenario).unwrap_err();
+    assert!(failure.promise == sim::Promise::ClockRuns && failure.message.contains("spawn_blocking"), "{failure}");
+}

@@ -106,3 +106,14 @@ fn report_lists_manual_faults_and_calls() {
     let report = probes(Faults::none()).seeds(3..4).try_run(scenario).unwrap_err().to_string();
     assert!(report.contains("The test kills n3.") && report.contains("answers 77 with 1."), "{report}");
 }
+
+#[test]
+#[ignore = "long"]
+fn a_blocked_thread_fails_the_run() {
+    let block = async |_| {
+        let (_sender, receiver) = std::sync::mpsc::channel::<()>();
+        _ = receiver.recv();
+    };
+    let failure = probes(Faults::none()).nodes(1).try_run(block).unwrap_err();
+    assert!(failure.promise == Promise::ClockRuns && failure.message.contains("spawn_blocking"), "{failure}");
+}

@@ -159,6 +159,11 @@ fn a_crash_strikes_at_a_mark_and_threads_find_the_same_case() {
         .position(|line| line.ends_with("reaches the mark \"charged, not yet saved\"."));
     assert!(mark.is_some_and(|at| failure.story[at + 1].contains("crashes")), "{failure}");
     assert!(failure.checks.contains(&"LOCAL") && !failure.to_string().contains("LOCAL"), "{failure}");
+    assert!(!failure.to_string().contains("<=="), "{failure}");
+
+    let report = simulation.clone().shrink_runs(100).try_run(scenario).unwrap_err().to_string();
+    let marked = Vec::from_iter(report.lines().filter(|line| line.ends_with("<== the failure needs this fault")));
+    assert!(matches!(marked[..], [line] if line.contains("crashes")), "{report}");
     assert_eq!(simulation.threads(3).try_run(scenario).unwrap_err().story, failure.story);
 }
 

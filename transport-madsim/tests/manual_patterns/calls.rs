@@ -85,6 +85,5 @@ fn each_order_is_charged_once() {
         .faults(Faults::any())
         .wait_limit(Duration::from_secs(30))
         .require([Reached::Move, Reached::Takeover, Reached::UncertainCall])
-        .seeds(0..6)
         .run(shop);
 }

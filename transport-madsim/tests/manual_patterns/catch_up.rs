@@ -88,6 +88,5 @@ fn the_mirror_catches_up() {
         .faults(Faults::any())
         .wait_limit(Duration::from_secs(30))
         .require([Reached::Move, Reached::Takeover])
-        .seeds(0..6)
         .run(chat);
 }

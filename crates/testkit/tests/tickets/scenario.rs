@@ -21,7 +21,6 @@ fn simulation() -> Simulation {
     Simulation::of(|hub| hub.durable::<Show>())
         .resources(|hub, machine| hub.resource::<Mailer>(machine.shared::<Inbox>()))
         .faults(Faults::any())
-        .seeds(0..10)
 }
 
 async fn sell(cluster: Arc<Cluster>) {
