@@ -104,7 +104,10 @@ impl Hub {
 
     /// Ends the delay of a child that serves, or is no longer declared.
     pub(super) fn clear_suspect(&mut self, key: &Key) {
-        if self.suspects.clear(key) {
+        // A failure of a local replica may have a back-off of its own.
+        if let Some(next_try) = self.suspects.clear(key)
+            && self.site.supervisor.backoff_end(key) == Some(next_try)
+        {
             self.site.supervisor.cancel_backoff(key);
         }
     }

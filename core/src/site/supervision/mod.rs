@@ -320,6 +320,10 @@ impl Supervisor {
         self.backoff_until.contains_key(key)
     }
 
+    pub(crate) fn backoff_end(&self, key: &Key) -> Option<Time> {
+        self.backoff_until.get(key).copied()
+    }
+
     /// Delays a child's next start or move until at least `until`.
     pub(crate) fn back_off(&mut self, key: &Key, until: Time) {
         if self.backoff_until.get(key).is_some_and(|before| *before >= until) {

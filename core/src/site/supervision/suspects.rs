@@ -97,9 +97,9 @@ impl Suspects {
         Some(next_try)
     }
 
-    /// Returns whether the child was a suspect.
-    pub(crate) fn clear(&mut self, key: &Key) -> bool {
-        !self.all.is_empty() && self.all.remove(key).is_some()
+    /// Returns the time of the next try, if the child was a suspect.
+    pub(crate) fn clear(&mut self, key: &Key) -> Option<Time> {
+        self.all.remove(key).map(|suspect| suspect.next_try)
     }
 
     /// Whether two nodes or more were lost while they started the child.
