@@ -21,7 +21,7 @@ use crate::api::bounded;
 use crate::id::{Boot, HubId, Member};
 pub use crate::membership::disk::SavedState;
 use crate::spec::ChildSpec;
-use crate::wire::protocol::{WireAttached, WireContext, WireEntry};
+use crate::wire::protocol::{WireAssign, WireAttached, WireContext, WireDot, WireEntry, WireMetadata};
 use crate::wire::{DecodeError, EncodeError, record};
 
 /// One part of a snapshot of the children that a hub should run. Its bytes ([`SavedPart::encode`]) do not depend on the

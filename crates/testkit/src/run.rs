@@ -131,7 +131,7 @@ impl Runner {
             let hint = "if it never ends, look for a wait without a limit";
             print(format_args!("a run has lasted {SLOW_RUN:?} of real time; {hint}. To repeat it: SIM_CASE={case}"));
         };
-        let watchdog = Watchdog { interrupt: &interrupt, limit, patience: SLOW_RUN };
+        let watchdog = Watchdog { interrupt: &interrupt, limit, slow_after: SLOW_RUN };
         match watchdog.watch(&ended, name_case) {
             RunEnd::Ended => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
             RunEnd::StandsStill => Outcome::of_standstill(Duration::from_micros(interrupt.clock())),

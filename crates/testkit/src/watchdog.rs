@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::interrupt::Interrupt;
 
-/// How often in each `patience` the watchdog reads the simulated clock.
+/// How often in each `slow_after` the watchdog reads the simulated clock.
 const LOOKS: u32 = 10;
 
 pub(crate) struct Watchdog<'a> {
@@ -13,7 +13,7 @@ pub(crate) struct Watchdog<'a> {
     /// The real time after which the run is asked to end.
     pub(crate) limit: Duration,
     /// The real time for which the simulated clock may stand still. A run that lasts as long counts as slow.
-    pub(crate) patience: Duration,
+    pub(crate) slow_after: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Watchdog<'_> {
                 self.interrupt.raise();
             }
 
-            let pause = (self.patience / LOOKS).min(time_left.unwrap_or(Duration::MAX));
+            let pause = (self.slow_after / LOOKS).min(time_left.unwrap_or(Duration::MAX));
             if ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
                 return RunEnd::Ended;
             }
@@ -48,7 +48,7 @@ impl Watchdog<'_> {
                 return RunEnd::StandsStill;
             }
 
-            if let Some(on_slow) = on_slow.take_if(|_| began.elapsed() >= self.patience) {
+            if let Some(on_slow) = on_slow.take_if(|_| began.elapsed() >= self.slow_after) {
                 on_slow();
             }
         }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     fn watchdog(interrupt: &Interrupt) -> Watchdog<'_> {
-        Watchdog { interrupt, limit: Duration::MAX, patience: Duration::ZERO }
+        Watchdog { interrupt, limit: Duration::MAX, slow_after: Duration::ZERO }
     }
 
     #[test]

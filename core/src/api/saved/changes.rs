@@ -9,12 +9,11 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-use super::SavedPart;
+use super::{SavedPart, WireAssign, WireAttached, WireDot, WireEntry, WireMetadata};
 use crate::api::bounded;
 use crate::config::limits;
 use crate::id::{ChildId, Member};
 use crate::util::hash::stable_hash;
-use crate::wire::protocol::{WireAssign, WireAttached, WireDot, WireEntry, WireMetadata};
 
 /// The range of a change. It is empty, so no hub takes a change for a part of a snapshot.
 pub(crate) const NO_RANGE: (u64, u64) = (1, 0);

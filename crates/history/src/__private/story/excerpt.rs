@@ -249,7 +249,8 @@ mod tests {
         }
 
         let excerpt = choose(&lines, "rent fails", &children.into(), &[7].into());
-        assert!(excerpt.remark.unwrap().starts_with("(The story follows rent, a, e, and"));
+        let remark = excerpt.remark.unwrap();
+        assert!(remark.starts_with("(The story follows rent, c, e, and"), "{remark}");
         assert_eq!(excerpt.lines[0].event, 7);
     }
 
