@@ -16,6 +16,9 @@ use crate::util::small_map::SmallMap;
 /// The timeout of a dial.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The back-off after links that close early stops growing at this count.
+const MAX_SHORT_LINKS: u32 = 3;
+
 #[derive(Debug, Default)]
 struct Dial {
     /// The configuration lists this address, so it is never forgotten.
@@ -24,6 +27,10 @@ struct Dial {
     is_own_address: bool,
     in_flight: bool,
     failures: u32,
+    /// How many links in a row have closed early.
+    short_links: u32,
+    /// Whether the next dial follows the close of a link at once.
+    follows_close: bool,
     timer: Option<TimerId>,
     /// The node that last answered at this address, if that node advertises a different one.
     answered_by: Option<NodeId>,
@@ -53,9 +60,14 @@ impl Dials {
         self.schedule_at(addr, Time::ZERO, queue);
     }
 
-    /// The failure count of `addr`, which determines its back-off. A long-lived link resets it.
+    /// The failure count of `addr`, which determines its back-off. A link resets it.
     pub(super) fn failures(&self, addr: &Addr) -> u32 {
         self.dials.get(addr).map_or(0, |dial| dial.failures)
+    }
+
+    /// Whether the present dial of `addr` is the first after the close of a link.
+    pub(super) fn follows_close(&self, addr: &Addr) -> bool {
+        self.dials.get(addr).is_some_and(|dial| dial.follows_close)
     }
 
     pub(super) fn is_seed(&self, addr: &Addr) -> bool {
@@ -116,6 +128,7 @@ impl Dials {
     ) {
         let dial = self.dials.entry(addr.clone()).or_default();
         dial.in_flight = false;
+        dial.follows_close = false;
         dial.failures = dial.failures.saturating_add(1);
 
         let failures = dial.failures;
@@ -141,9 +154,8 @@ impl Dials {
     pub(super) fn record_link_up(&mut self, addr: &Addr, queue: &mut TimerQueue<Due>) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.in_flight = false;
-            // Cap the failure count instead of resetting it: a link that keeps closing must not be reopened in a tight
-            // loop.
-            dial.failures = dial.failures.min(2);
+            dial.follows_close = false;
+            dial.failures = 0;
 
             if let Some(ticket) = dial.timer.take() {
                 queue.cancel(ticket);
@@ -174,9 +186,11 @@ impl Dials {
     pub(super) fn record_link_down(&mut self, addr: &Addr, lifetime: Duration, now: Time, queue: &mut TimerQueue<Due>) {
         let lasted = lifetime >= self.max_backoff;
         let dial = self.dials.entry(addr.clone()).or_default();
-        dial.failures = if lasted { 0 } else { dial.failures.saturating_add(1) };
+        dial.short_links = if lasted { 0 } else { MAX_SHORT_LINKS.min(dial.short_links + 1) };
+        dial.failures = dial.short_links;
+        dial.follows_close = dial.short_links <= 1;
 
-        if lasted || dial.failures == 1 {
+        if dial.follows_close {
             self.schedule_at(addr, now, queue);
         } else {
             self.schedule_retry(addr, now, queue);

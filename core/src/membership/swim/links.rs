@@ -44,6 +44,12 @@ impl FailureDetector {
                 }
             }
             LinkEvent::Failed { addr, reason, node } => self.dial_failed(&addr, reason, node, facts),
+            // A dying process may close its links before its listener, which then resets the dial. The next dial is
+            // refused, and the takeover waits for that.
+            LinkEvent::Unanswered { addr } if self.dials.follows_close(&addr) => {
+                self.dials
+                    .record_failed_dial(&addr, Some(Duration::ZERO), self.now, &mut self.timers);
+            }
             // A process or its proxy is there, as after a rejection, so no member becomes suspect.
             LinkEvent::Unanswered { addr } => self.dial_failed(&addr, DialFailure::Rejected, None, facts),
             LinkEvent::Congested { member } => facts.push(Fact::Congested(member)),

@@ -12,6 +12,7 @@ use crate::process::{Process, ask, members, now, open};
 use crate::{Result, median, report};
 
 const CHILDREN: usize = 100_000;
+const FEW_CHILDREN: usize = 10_000;
 /// How long an idle cluster is left to settle. Its processor use is then measured for the same length of time.
 const REST: Duration = Duration::from_secs(5);
 /// The pause between two lone starts.
@@ -51,16 +52,16 @@ impl Cluster {
     }
 
     /// The seconds from `began` until all nodes see all children in their final places.
-    fn placed(&mut self, began: f64) -> Result<f64> {
-        let command = format!("placed {} {CHILDREN}", self.nodes.len());
+    fn placed(&mut self, began: f64, children: usize) -> Result<f64> {
+        let command = format!("placed {} {children}", self.nodes.len());
         let took = ask(&mut self.nodes, &command)?.into_iter().fold(began, f64::max) - began;
-        self.check()?;
+        self.check(children)?;
         Ok(took)
     }
 
     /// Fails unless all nodes see each child in the same place, and only the children that had to move have moved.
-    fn check(&mut self) -> Result<()> {
-        let digests = ask(&mut self.nodes, &format!("check {CHILDREN}"))?;
+    fn check(&mut self, children: usize) -> Result<()> {
+        let digests = ask(&mut self.nodes, &format!("check {children}"))?;
         if digests.iter().any(|digest| *digest != digests[0]) {
             return Err("the nodes disagree on where the children run".into());
         }
@@ -83,16 +84,29 @@ pub fn starts_join_and_kill() -> Result<()> {
     report("starts", cluster.start_children(CHILDREN)?);
     let full = ask(&mut cluster.nodes, "memory")?;
     report("memory", (full.iter().sum::<f64>() - empty.iter().sum::<f64>()) / 3.0 / CHILDREN as f64);
-    cluster.check()?;
+    cluster.check(CHILDREN)?;
 
     let began = now();
     cluster.add()?;
-    report("join", cluster.placed(began)?);
+    report("join", cluster.placed(began, CHILDREN)?);
 
     let began = now();
     let mut killed = cluster.nodes.remove(1);
     killed.kill()?;
-    report("kill", cluster.placed(began)?);
+    report("kill", cluster.placed(began, CHILDREN)?);
+    Ok(())
+}
+
+/// Kills one of three nodes with few children, where a fixed wait would show.
+pub fn small_takeover() -> Result<()> {
+    let mut cluster = Cluster::start(3)?;
+    cluster.start_children(FEW_CHILDREN)?;
+    cluster.check(FEW_CHILDREN)?;
+
+    let began = now();
+    let mut killed = cluster.nodes.remove(1);
+    killed.kill()?;
+    report("kill-few", cluster.placed(began, FEW_CHILDREN)?);
     Ok(())
 }
 

@@ -57,6 +57,7 @@ async fn measure(measurement: &[&str]) -> Result<()> {
         ["floor-server"] => floor::server().await,
         ["starts"] => cluster::starts_join_and_kill(),
         ["starts", count] => cluster::starts_only(count.parse()?),
+        ["takeover"] => cluster::small_takeover(),
         ["visible"] => cluster::visible().await,
         ["rest", nodes] => cluster::rest(nodes.parse()?),
         ["sweep"] => sweep::seeds(),

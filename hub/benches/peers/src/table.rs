@@ -21,6 +21,7 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("start a million", "starts-1000000", "s", Beside::Figure("starts-100000", "100,000")),
     ("a fourth node joins", "join", "s", Beside::Before),
     ("one of four is killed", "kill", "s", Beside::Before),
+    ("one of three is killed, with 10,000 children", "kill-few", "s", Beside::Before),
     ("memory a child, on each node", "memory", "bytes", Beside::Before),
     ("a start is visible on another node", "visible", "µs", Beside::Before),
     (
@@ -121,6 +122,10 @@ pub fn rows(figures: &Figures, before: &str) -> Vec<Row> {
 }
 
 pub fn print(rows: &[Row]) {
+    // BBR paces each connection, which halves the rate of large calls.
+    if let Ok(name) = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_congestion_control") {
+        println!("TCP's congestion control is {}.\n", name.trim());
+    }
     println!("| what | figure | beside | ratio | spread |\n|---|---|---|---|---|");
 
     // A figure that has a comparison needs no row without one.

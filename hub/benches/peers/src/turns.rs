@@ -26,6 +26,7 @@ pub const NOW: &[Side] = &[Side::Now];
 /// Each benchmark's name, one of its measurements, and the builds that run it.
 const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
     ("starts", "starts", BOTH),
+    ("takeover", "takeover", BOTH),
     ("million", "starts 100000", NOW),
     ("million", "starts 1000000", NOW),
     ("visible", "visible", BOTH),

@@ -451,6 +451,20 @@ fn repeated_short_links_back_off() {
 }
 
 #[test]
+fn a_dial_that_a_dying_process_resets_is_repeated_at_once() {
+    let mut detector = linked_to_n002();
+    let addr = Addr::new("host2:7400");
+    let mut dials_after = |event| {
+        detector.link(Time::ZERO, event, &mut Vec::new());
+        run_timers(&mut detector, 0).contains(&(Time::ZERO, Fact::Dial { addr: addr.clone() }))
+    };
+
+    assert!(dials_after(LinkEvent::Down { member: Member { node: name(2), boot: Boot(5) } }));
+    let resets = [(); 2].map(|()| dials_after(LinkEvent::Unanswered { addr: addr.clone() }));
+    assert_eq!(resets, [true, false]);
+}
+
+#[test]
 fn dial_backoff_doubles_with_bounded_jitter() {
     let mut queue = TimerQueue::new();
     let mut dials = Dials::new(&MembershipConfig::default(), 1);
