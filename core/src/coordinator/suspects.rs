@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::coordinator::Hub;
 use crate::hashing::Ring;
-use crate::id::{ChildId, Member};
+use crate::id::{ChildId, Member, NodeId};
 use crate::membership::ViewChange;
 use crate::registry::Key;
 use crate::site::supervision::suspects::Loss;
@@ -23,16 +23,25 @@ impl Hub {
         self.suspects.worst()
     }
 
+    /// Records whether a node that is down has ended. Only then are its children suspects: each side of a cut must serve.
+    pub(crate) fn note_node_end(&mut self, node: &NodeId, has_ended: bool) {
+        self.suspects.ended.retain(|ended| ended != node);
+        if has_ended && self.site.view.members().contains_key(node) {
+            self.suspects.ended.push(node.clone());
+        }
+    }
+
     /// Queues the search ahead of the sweep, after which the lost members' running children have no rows either.
     pub(super) fn search_suspects(&mut self, step: &Step<'_>, ring: &Ring, change: &ViewChange) {
         // A lock stops all children, and a takeover awaits its view. Those children were not starting anywhere.
         let awaited_takeover = self.suspects.has_view_shrunk && !change.was_complete;
         self.suspects.has_view_shrunk = self.site.view.members().len() < change.members_before;
-        if change.lost.is_empty() || change.was_locked || awaited_takeover {
+
+        let nodes = Vec::from_iter(self.suspects.ended.extract_if(.., |node| change.lost.contains(node)));
+        if nodes.is_empty() || change.was_locked || awaited_takeover {
             return;
         }
 
-        let nodes = change.lost.clone();
         self.suspects.loss = Some(Loss { at: step.now, nodes, ring: ring.clone(), was_settled: change.was_complete });
         self.work.begin_with(Job::Suspect);
     }

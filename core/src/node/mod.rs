@@ -500,7 +500,13 @@ impl Node {
     fn apply_detector_fact(&mut self, fact: Fact, effects: &mut Effects) -> Option<HubInput> {
         let effect = match fact {
             Fact::MemberUp(member) => return Some(HubInput::MemberUp(member)),
-            Fact::MemberDown(member) => return Some(HubInput::MemberDown(member)),
+            Fact::MemberDown(member) => {
+                let has_ended = self.detector.has_ended(&member);
+                for hub in self.hubs.values_mut() {
+                    hub.note_node_end(&member.node, has_ended);
+                }
+                return Some(HubInput::MemberDown(member));
+            }
             Fact::MemberLeft(member) => return Some(HubInput::MemberLeft(member)),
             Fact::BootRaised(boot) => {
                 self.own_boots = [boot, self.own_boots[0], self.own_boots[1]];

@@ -98,6 +98,21 @@ fn a_node_that_is_cut_off_suspects_no_child() {
 }
 
 #[test]
+fn a_start_on_the_other_side_of_a_cut_makes_no_suspect() {
+    let mut cluster = with_children();
+    declare(&mut cluster, "innocent");
+    let id = "innocent".parse().unwrap();
+    let owner = cluster.hub("n1").unwrap().owner(&id).unwrap().clone();
+    let others = Vec::from_iter(NODES.into_iter().filter(|node| *node != owner.as_str()));
+
+    cluster.partition(&[&others, &[owner.as_str()]]);
+    for _ in 0..1_000 {
+        cluster.run_for(Duration::from_millis(10));
+        assert_eq!(cluster.hub(others[0]).unwrap().worst_suspect(), None);
+    }
+}
+
+#[test]
 fn a_crash_during_a_lock_makes_no_suspect() {
     let mut cluster = Cluster::with(5, |hub| hub.set("partition", "majority:5").unwrap());
     cluster.start("n1", &Vec::from_iter((0..30).map(|at| format!("c{at}"))));

@@ -58,6 +58,8 @@ pub(super) struct NodeRecord {
     pub(super) refused_at: Option<Time>,
     /// The members that have reported a refused dial of the node since its last link opened, and when.
     pub(super) refusal_reports: SmallMap<NodeId, Time>,
+    /// Whether the node's machine refused connections when the node last went down.
+    pub(super) went_down_refusing: bool,
     /// Whether the loss of the last link has already caused a suspicion. Also true if there never was a link.
     pub(super) is_link_loss_suspected: bool,
     /// The member that last probed the recorded node successfully on the local node's behalf, and when.
@@ -90,6 +92,7 @@ impl NodeRecord {
             fell_silent: false,
             unanswered_probes: Vec::new(),
             refused_at: None,
+            went_down_refusing: false,
             refusal_reports: SmallMap::new(),
             is_link_loss_suspected: true,
             last_indirect_ack: None,
@@ -115,6 +118,7 @@ impl NodeRecord {
     pub(super) fn set_down(&mut self, now: Time) {
         self.up_incarnation = None;
         self.since = now;
+        self.went_down_refusing = self.refused_at.is_some() || !self.refusal_reports.is_empty();
         self.refused_at = None;
         self.refusal_reports.clear();
     }

@@ -379,6 +379,13 @@ impl FailureDetector {
         self.refresh_suspects();
     }
 
+    /// Whether the process of a member that is down has ended, as far as this node can tell. Silence may also be a cut.
+    pub(crate) fn has_ended(&self, member: &Member) -> bool {
+        self.names
+            .get(&member.node)
+            .is_some_and(|name| name.id.boot != member.boot || name.went_down_refusing)
+    }
+
     /// How long a refused dial counts as evidence that a member is down. Each further refusal restarts this time.
     fn refusal_ttl(&self) -> Duration {
         self.config.keepalive * 2

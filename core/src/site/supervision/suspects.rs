@@ -63,6 +63,8 @@ impl Loss {
 pub(crate) struct Suspects {
     all: BTreeMap<Key, Suspect>,
     pub(crate) loss: Option<Loss>,
+    /// The members whose processes have ended, until a view has lost them.
+    pub(crate) ended: Vec<NodeId>,
     /// Whether the view has fewer members than the one before.
     pub(crate) has_view_shrunk: bool,
 }
