@@ -121,6 +121,8 @@ pub enum HubInput {
     },
     /// The driver has dropped this many casts to a child. See [`Input::Dropped`](crate::driver::Input::Dropped).
     Dropped(ChildId, DropCause, u64),
+    /// The driver has this many casts to a child that no node has confirmed yet.
+    CastsOwed(ChildId, u64),
     /// This node has run late. See [`SearchEvent::Stalled`](crate::driver::SearchEvent::Stalled).
     Stalled,
 }
@@ -132,7 +134,7 @@ impl HubInput {
 
         match self {
             Self::Request { request, .. } => {
-                matches!(request, R::Call { .. } | R::Cast { .. } | R::Send { .. })
+                matches!(request, R::Call { .. } | R::Cast { .. } | R::Send { .. } | R::Bundle { .. })
             }
             Self::Message { body, .. } => body.as_call().is_some() || matches!(body, M::CallReply { .. }),
             Self::Child { event, .. } => {
@@ -210,6 +212,7 @@ impl Hub {
             {
                 self.calls.count_dropped_quietly(step, &id, cause, count)
             }
+            HubInput::CastsOwed(id, count) => self.calls.set_owed(id, count),
             HubInput::Dropped(id, cause, count) => self.calls.count_dropped(step, &id, cause, count),
             HubInput::Datagram { to, payload } => self.site.send_datagram(step, &to, payload),
         }
@@ -229,7 +232,7 @@ impl Hub {
             Request::Stop { ids, options, .. } => {
                 self.requests.stop(step, &self.site, id, ids, options, self.open_requests())
             }
-            Request::Call { .. } | Request::Cast { .. } | Request::Send { .. } => {
+            Request::Call { .. } | Request::Cast { .. } | Request::Send { .. } | Request::Bundle { .. } => {
                 self.broadcast_restarts(step);
                 self.with_routes(|calls, routes| calls.request(step, routes, id, request));
             }

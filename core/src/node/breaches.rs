@@ -88,6 +88,7 @@ impl Node {
             | Input::Persisted { hub, .. }
             | Input::Datagram { hub, .. }
             | Input::Dropped { hub, .. }
+            | Input::CastsOwed { hub, .. }
             | Input::CutOff { hub, .. }
             | Input::Account { hub, .. }
             | Input::Abandoned { hub }

@@ -196,6 +196,7 @@ impl Node {
             Input::Dropped { hub, id, cause, count } => {
                 self.hub_input(&hub, HubInput::Dropped(id, cause, count), effects)
             }
+            Input::CastsOwed { hub, id, count } => self.hub_input(&hub, HubInput::CastsOwed(id, count), effects),
             Input::CutOff { hub, id, callbacks, tasks } => self.work_cut_off(&hub, id, callbacks, tasks),
             Input::Account { hub, is_open } => self.prepare_leave(&hub, is_open),
             Input::ServiceOpen => self.has_open_service |= self.leaving.is_none(),
@@ -338,7 +339,7 @@ impl Node {
             | Request::Send { ref hub, options: SendOptions { is_call: true, .. }, .. } => {
                 (hub, |hub| Reply::Call(Err(CallError::UnknownHub(hub))))
             }
-            Request::Cast { ref hub, .. } | Request::Send { ref hub, .. } => {
+            Request::Cast { ref hub, .. } | Request::Send { ref hub, .. } | Request::Bundle { ref hub, .. } => {
                 (hub, |hub| Reply::Cast(Err(CallError::UnknownHub(hub))))
             }
             Request::GetOrStart { ref hub, .. } => {

@@ -14,7 +14,9 @@ use core::ops::RangeInclusive;
 use smol_str::format_smolstr;
 
 use crate::config::ConfigError;
-use crate::wire::protocol::{Act, Batch, CallRef, HandoverStep, HubMessage, Keeping, Message, WireFailure};
+use crate::wire::protocol::{
+    Act, Batch, CallRef, HandoverStep, HubMessage, Keeping, MailRequest, Message, WireFailure,
+};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 10;
@@ -34,6 +36,9 @@ pub(crate) const SUSPECTS_SINCE: u16 = 10;
 
 /// The first version in which a call says how long its caller waits.
 const DEADLINES_SINCE: u16 = 10;
+
+/// The first version in which casts can travel in bundles.
+pub(crate) const BUNDLES_SINCE: u16 = 10;
 
 /// The first version in which the datagrams of subscriptions form sessions. An older node polls, and must be polled.
 pub const PUSHES_SINCE: u16 = 10;
@@ -93,6 +98,7 @@ impl HubMessage {
         match self {
             HubMessage::Depositing | HubMessage::Handover { step: HandoverStep::Keeps, .. } => DEPOSITS_SINCE,
             HubMessage::Suspects(_) => SUSPECTS_SINCE,
+            HubMessage::Mail { request: MailRequest::Bundle { .. }, .. } => BUNDLES_SINCE,
             HubMessage::Hello(_)
             | HubMessage::Batch { .. }
             | HubMessage::BatchAck { .. }

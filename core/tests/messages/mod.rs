@@ -391,6 +391,10 @@ fn bodies() -> Vec<HubMessage> {
                 .to_vec(),
         }),
         mail(MailRequest::Flush),
+        mail(MailRequest::Bundle {
+            kind: Kind::new("counter").unwrap(),
+            casts: vec![WireCast { payload: "add 3".into(), trace: None }],
+        }),
         handover(HandoverStep::OfferWhole {
             len: 1 << 26,
             checksum: u64::MAX,
@@ -494,6 +498,7 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::CallWithTerms { .. } => "call_with_terms".into(),
         HubMessage::MailKept { .. } => "mail_kept".into(),
         HubMessage::Mail { request: MailRequest::Parcel { .. }, .. } => "mail.parcel".into(),
+        HubMessage::Mail { request: MailRequest::Bundle { .. }, .. } => "mail.bundle".into(),
         HubMessage::Mail { request: MailRequest::Flush, .. } => "mail.flush".into(),
         HubMessage::StartOnce { .. } => "start_once".into(),
         HubMessage::CallInquiry(_) => "call_inquiry".into(),

@@ -115,6 +115,12 @@ impl Witness for Watcher {
         }
     }
 
+    fn label_owed(&self, hub: &HubId, id: &ChildId, trace: &mut Option<Trace>) {
+        if !self.is_killed() {
+            self.record(hub, |history| history.label_owed(&self.world, self.machine, id, trace));
+        }
+    }
+
     fn handles(&self, hub: &HubId, sequence: u64, call: Option<&CallKey>, trace: &Trace) {
         self.record(hub, |history| history.record_handling(&self.world, (self.machine, sequence), call, trace));
     }

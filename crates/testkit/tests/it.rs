@@ -171,5 +171,8 @@ fn a_lasting_blocking_task_fails_the_run() {
         cluster.sleep(Duration::from_secs(1)).await;
     };
     let failure = Simulation::of(|hub| hub).nodes(1).try_run(scenario).unwrap_err();
-    assert!(failure.promise == sim::Promise::ClockRuns && failure.message.contains("spawn_blocking"), "{failure}");
+    assert!(
+        failure.promise == sim::Promise::ClockRuns && failure.message.contains("spawn_blocking"),
+        "{failure}"
+    );
 }

@@ -23,9 +23,10 @@ macro_rules! variants {
 // leads to that variant.
 variants! {
     input_name(Input): Tick Message Frame Link Request Child Altering Load Unreadable DeferMove Cancel Disk Persisted
-        Search Datagram HandlerLimits CannotRun Dropped CutOff Abandoned Account ServiceOpen ServiceEnded;
+        Search Datagram HandlerLimits CannotRun Dropped CutOff Abandoned Account ServiceOpen ServiceEnded
+        CastsOwed;
     request_name(Request): OpenHub Start Stop Call Cast ResetClusterSize Restore Steer Explain Plan LeaveHub Leave
-        GetOrStart TryLeave ChangeMetadata Monitor Send Watch;
+        GetOrStart TryLeave ChangeMetadata Monitor Send Watch Bundle;
     event_name(ChildEvent): Started StartFailed Exited Replied Altered State StateTaken Refused Unhandled Ending
         MayMove Idle Room Belongings SnapshotPending ServingBegun Changed Working Expired;
 }

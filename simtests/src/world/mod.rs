@@ -13,6 +13,7 @@
 
 pub(crate) mod act;
 pub(crate) mod breakage;
+mod bundles;
 pub(crate) mod callback_outage;
 pub(crate) mod child;
 mod clock;

@@ -86,6 +86,7 @@ impl World {
                 Input::Child { hub, .. }
                 | Input::Altering { hub, .. }
                 | Input::Load { hub, .. }
+                | Input::CastsOwed { hub, .. }
                 | Input::Abandoned { hub } => *hub == name(),
                 _ => false,
             }

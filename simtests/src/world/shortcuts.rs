@@ -4,12 +4,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::__private::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
+use process_hub_core::__private::host::room::cast_capacity;
+use process_hub_core::__private::shortcut::{
+    Concern, Incoming, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic,
+};
 use process_hub_core::__private::{HubExt, NodeExt};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Lane, LinkEvent, Queued, Request, SendOptions};
-use process_hub_core::id::{ChildId, HubId, Kind, Member, RequestId};
+use process_hub_core::driver::{
+    ChildEvent, Effect, Effects, Input, Lane, LinkEvent, Queued, Reply, Request, SendOptions,
+};
+use process_hub_core::id::{ChildId, HubId, Member, RequestId};
 use process_hub_core::{Node, Time};
 
+use super::bundles::Bundles;
 use super::host::Process;
 use super::{World, inputs};
 use crate::base::HostId;
@@ -27,6 +33,7 @@ pub(crate) struct Shortcuts {
     routes: BTreeMap<ChildId, (Member, RemoteCopy)>,
     mailboxes: BTreeMap<ChildId, u64>,
     recall_at: Option<Time>,
+    bundles: Bundles,
 }
 
 impl Process {
@@ -42,8 +49,25 @@ impl World {
         self.config.seed.is_multiple_of(DISABLED_ONE_IN)
     }
 
-    /// Passes an input to a shortcut, or else to the core.
+    /// Passes an input on, as it is or as a bundle.
     pub(super) fn handle(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
+        let has_credit = !self.is_misdelivering && !self.is_embedded();
+        let process = self.hosts[host].process.as_mut().filter(|_| has_credit);
+        let bundled = process.and_then(|it| it.shortcuts.bundles.replace(&it.node, &self.config.hub.id, now, &input));
+
+        let mut inputs = bundled.map_or_else(|| vec![input], Vec::from);
+        while !inputs.is_empty() {
+            for input in inputs {
+                self.route(host, now, input, effects);
+            }
+
+            let Some(process) = &mut self.hosts[host].process else { return };
+            inputs = process.shortcuts.bundles.follow_up(&self.config.hub.id, now, effects);
+        }
+    }
+
+    /// Passes an input to a shortcut, or else to the core.
+    fn route(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
         let has_shortcuts = !self.is_misdelivering && !self.is_embedded();
         let input = if self.mail.setup.has_traces { inputs::traced(input) } else { input };
         let input = if self.net_faults.uses_codec && !has_shortcuts {
@@ -66,6 +90,7 @@ impl World {
             return node.step(now, input, effects);
         }
 
+        let earlier = effects.len();
         let is_periodic = matches!(input, Input::Tick) && shortcuts.recall_at.take_if(|at| *at <= now).is_some();
         let recalled = shortcuts.before_step(node, now, &input, is_periodic, effects);
 
@@ -78,7 +103,7 @@ impl World {
             };
             step(node, now, input, effects);
         }
-        for effect in effects.iter() {
+        for effect in effects.iter().skip(earlier) {
             shortcuts.update_routes(node, hub, effect);
         }
 
@@ -121,7 +146,7 @@ impl World {
                     Request::Send { hub, to, payload, options } => (hub, to, payload, options.clone()),
                     _ => return None,
                 };
-                let (peer, copy) = routes.get(to.id()).filter(|_| options.is_call && hub == ours && serves())?;
+                let (peer, copy) = routes.get(to.id()).filter(|_| hub == ours && serves())?;
                 let call = Outgoing { to, payload, options: &options };
                 open.get_mut(peer)?
                     .call(now, *copy, call, *id, |packet| send(peer, packet))
@@ -136,23 +161,44 @@ impl World {
                     .then_some("shortcut_replied");
             }
             Input::Message { from, message } if message.traffic() != Traffic::Other => {
-                let deliver = |id: &ChildId, sequence, _: Option<&Kind>, Queued { call, payload, .. }| {
-                    let fits = serves()
-                        && mailboxes.get(id) == Some(&sequence)
-                        && this.children.has_room(sequence, self.mailbox_capacity);
-                    if fits {
-                        effects.push(Effect::Deliver { hub: ours.clone(), id: id.clone(), sequence, call, payload });
+                let deliver =
+                    |Incoming { id, sequence, message: Queued { call, payload, .. }, is_half, .. }: Incoming<'_>| {
+                        let capacity = if is_half {
+                            cast_capacity(self.mailbox_capacity)
+                        } else {
+                            self.mailbox_capacity
+                        };
+                        let fits = serves()
+                            && mailboxes.get(id) == Some(&sequence)
+                            && this.children.has_room(sequence, capacity);
+                        if fits {
+                            effects.push(Effect::Deliver {
+                                hub: ours.clone(),
+                                id: id.clone(),
+                                sequence,
+                                call,
+                                payload,
+                            });
+                        }
+
+                        fits.then_some(0)
+                    };
+
+                match open.get_mut(from)?.receive(now, message, deliver)? {
+                    Taken::Delivered => "shortcut_delivered",
+                    Taken::Confirm(message) => {
+                        effects.push(Effect::Send { to: from.clone(), lane: Lane::Bulk, message });
+                        "shortcut_confirmed"
                     }
-
-                    fits
-                };
-
-                if let Taken::Answered(id, reply) = open.get_mut(from)?.receive(now, message, deliver)? {
-                    effects.push(Effect::Reply { id, reply });
-                    return Some("shortcut_answered");
+                    Taken::Answered(id, reply) => {
+                        effects.push(Effect::Reply { id, reply });
+                        return Some("shortcut_answered");
+                    }
+                    Taken::Confirmed { caller, .. } => {
+                        effects.push(Effect::Reply { id: caller, reply: Reply::Cast(Ok(())) });
+                        return Some("shortcut_answered");
+                    }
                 }
-
-                "shortcut_delivered"
             }
             _ => return None,
         };

@@ -32,7 +32,9 @@ pub(super) fn of_input(input: &Input) -> usize {
             HubMessage::Digests { buckets, .. } => buckets.len(),
             HubMessage::CallInquiry(inquiry) => inquiry.numbers.len(),
             HubMessage::CallReport(report) => report.missed.len() + report.answered.len() + report.unknown.len(),
-            HubMessage::Mail { request: MailRequest::Parcel { casts, .. }, .. } => casts.len(),
+            HubMessage::Mail {
+                request: MailRequest::Parcel { casts, .. } | MailRequest::Bundle { casts, .. }, ..
+            } => casts.len(),
             HubMessage::Finishing { instances } => instances.len(),
             _ => 1,
         },

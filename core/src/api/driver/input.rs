@@ -195,6 +195,10 @@ pub enum Input {
     /// A leave that has begun beside the service has this much time from now on.
     #[doc(hidden)]
     ServiceEnded { time_left: core::time::Duration },
+    /// The driver of a leaving node has accepted this many casts to a child on credit, and no node has confirmed them.
+    /// The leave waits for them, and counts those that remain as dropped.
+    #[doc(hidden)]
+    CastsOwed { hub: HubId, id: ChildId, count: u64 },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the

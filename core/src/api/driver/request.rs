@@ -7,10 +7,10 @@ use core::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::SendOptions;
+use super::{Queued, SendOptions};
 use crate::api::bounded;
 use crate::config::{ConfigError, HubConfig, HubOptions};
-use crate::id::{ChildId, HubId, Pid};
+use crate::id::{ChildId, HubId, Kind, Pid};
 use crate::membership::peers::departure::Stayed;
 use crate::metadata::{MetadataChange, MetadataError};
 use crate::monitor::{EndReason, MonitorError, WatchFrom};
@@ -196,6 +196,18 @@ pub enum Request {
         id: ChildId,
         /// Where the watch begins.
         from: WatchFrom,
+    },
+    /// Casts that the driver has accepted on credit, oldest first. A node keeps all of them for the child, or none, and
+    /// does not wait for room. Answered by [`Reply::Cast`]. After a refusal, the driver sends the casts by
+    /// [`Request::Send`].
+    #[doc(hidden)]
+    Bundle {
+        hub: HubId,
+        id: ChildId,
+        kind: Kind,
+        #[serde(with = "bounded::list")]
+        casts: Vec<Queued>,
+        timeout: Duration,
     },
 }
 

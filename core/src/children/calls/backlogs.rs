@@ -66,9 +66,9 @@ impl Calls {
         self.backlogs.get(key).is_some()
     }
 
-    /// Whether this node keeps casts that no mailbox and no other node has taken yet.
+    /// Whether this node or its driver keeps casts that no mailbox and no other node has taken yet.
     pub(crate) fn has_queued_casts(&self) -> bool {
-        self.backlogs.owning_casts > 0
+        self.backlogs.owning_casts > 0 || !self.owed.is_empty()
     }
 
     /// Whether casts may still arrive that precede the child's newer messages.

@@ -131,6 +131,17 @@ impl Call {
         call
     }
 
+    /// A bundle of casts that was sent to a member. The driver has the casts, and sends them again if need be.
+    pub(super) fn bundle(caller: Caller, key: Key, to: &Member, now: Time, timeout: Duration) -> Self {
+        let mut call = Self::to_member(Some(caller), key, to, now, timeout);
+        call.options.is_call = false;
+        call
+    }
+
+    pub(super) fn is_bundle(&self) -> bool {
+        !self.options.is_call && self.pid.as_ref().is_some_and(|pid| pid.sequence == NO_INSTANCE)
+    }
+
     /// The node whose service is called; `None` for a message to a child.
     pub(super) fn node(&self) -> Option<&NodeId> {
         self.pid

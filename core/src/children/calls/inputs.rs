@@ -6,9 +6,13 @@
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
+use super::bundles::Bundle;
 use super::call::Call;
 use super::deliver::Delivery;
 use super::hurry::hurried_by;
+use super::parcels::unpack;
 use super::receipts::weight_of;
 use super::{Calls, Routes};
 use crate::driver::{CallKey, Queued, Request};
@@ -16,14 +20,20 @@ use crate::id::{Member, Pid, RequestId};
 use crate::registry::Key;
 use crate::request::CallError;
 use crate::step::Step;
-use crate::wire::protocol::{CallRef, CallReport, HubMessage};
+use crate::wire::protocol::{CallRef, CallReport, HubMessage, MailRequest};
 
 /// The deliberate defect `Deaf` ignores the calls whose numbers are multiples of this one.
 const DEAF_PERIOD: u64 = 7;
 
 impl Calls {
-    /// Accepts a local caller's call or cast. Ignores any other request.
+    /// Accepts a local caller's call, cast or bundle. Ignores any other request.
     pub(crate) fn request(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, id: RequestId, request: Request) {
+        if let Request::Bundle { id: child, kind, casts, timeout, .. } = request {
+            let key = Key::new(&child);
+            let released = self.send_bundle(step, routes, id, &key, Bundle { kind, casts }, timeout);
+            return self.follow_up(step, routes, &key, released);
+        }
+
         let Some(mut call) = Call::of_request(id, request, step.now) else { return };
 
         // The answer to the goodbye shows that the earlier casts have arrived. A later one could end with its link.
@@ -59,7 +69,15 @@ impl Calls {
                 if self.callers.record_if_new(from, number, true) {
                     let key = Key::new(&id);
                     let call = CallKey { caller: from.clone(), number };
-                    let released = self.keep_mail(step, routes, &key, call, request);
+                    let released = match request {
+                        MailRequest::Bundle { kind, casts } => {
+                            let bundle = Bundle { kind, casts: casts.into_iter().map(unpack).collect() };
+                            let Delivery { admitted, released } = self.keep_bundle(step, routes, &key, bundle);
+                            self.reply(step, routes.site, &call, admitted.map(|()| Bytes::new()));
+                            released
+                        }
+                        request => self.keep_mail(step, routes, &key, call, request),
+                    };
                     self.follow_up(step, routes, &key, released);
                 }
             }

@@ -296,5 +296,8 @@ impl Calls {
         while let Some((key, backlog)) = self.backlogs.pop_first() {
             self.count_dropped(step, &key.id, DropCause::Left, backlog.casts() as u64);
         }
+        while let Some((id, count)) = self.owed.pop_first() {
+            self.count_dropped(step, &id, DropCause::Left, count);
+        }
     }
 }

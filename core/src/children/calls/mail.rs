@@ -235,7 +235,7 @@ impl Calls {
     }
 }
 
-fn wire_cast(cast: &Queued) -> WireCast {
+pub(super) fn wire_cast(cast: &Queued) -> WireCast {
     WireCast { payload: cast.payload.clone(), trace: wire_trace(cast.trace.as_ref()) }
 }
 

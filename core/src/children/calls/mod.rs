@@ -7,6 +7,7 @@
 //! | `inputs` | the inputs that can set messages in motion |
 //! | `agenda` | works off the messages that an input has set in motion, in order |
 //! | `shortcut` | the usual remote call, without a step |
+//! | `bundles` | the casts that a driver has accepted on credit |
 //! | `send`, `waiting` | the caller's side: choose a copy, or wait for one |
 //! | `services` | calls to a node instead of a child |
 //! | `hurry` | shortens a message's wait for room |
@@ -32,6 +33,7 @@ mod agenda;
 mod answer;
 mod backlog;
 mod backlogs;
+mod bundles;
 mod call;
 mod callers;
 mod copies;
@@ -114,6 +116,8 @@ pub(crate) struct Calls {
     move_delay: MoveDelay,
     mail: Mail,
     receipts: Receipts,
+    /// While this node leaves, how many casts to each child its driver has yet to pass on.
+    owed: BTreeMap<ChildId, u64>,
     /// The delivered or kept calls that are really casts to a pid, so that no caller learns of their loss.
     pinned_casts: BTreeSet<CallKey>,
     /// How many messages this node has dropped, for each cause.

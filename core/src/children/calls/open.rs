@@ -127,7 +127,8 @@ impl Calls {
         let Some(end) = self.running_grace_end() else { return false };
 
         let is_awaited = |call: &Call| call.deadline <= end + call.options.timeout.saturating_sub(LEAVE_GRACE);
-        self.open.values().any(|call| call.pid.is_none() && is_awaited(call))
+        let is_by_name = |call: &Call| call.pid.is_none() || call.is_bundle();
+        self.open.values().any(|call| is_by_name(call) && is_awaited(call))
     }
 
     fn running_grace_end(&self) -> Option<Time> {

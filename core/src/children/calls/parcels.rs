@@ -125,7 +125,8 @@ impl Calls {
     ) {
         let reply = match request {
             MailRequest::Flush if backlog.may_owe_flush() => return backlog.flush_arrived(call),
-            MailRequest::Flush => Err(CallError::Overloaded(key.id.clone())),
+            // A bundle takes another way: see `Calls::receive`.
+            MailRequest::Flush | MailRequest::Bundle { .. } => Err(CallError::Overloaded(key.id.clone())),
             MailRequest::Parcel { kind, casts } => {
                 let casts: Vec<_> = casts.into_iter().map(unpack).collect();
                 if self.accepts_parcel(site, key, backlog, &kind, &casts) {
@@ -220,6 +221,6 @@ fn listed_copy_of_leaver(site: &Site, key: &Key, sender: &Member) -> Option<Toke
     (row.state == RowState::Running && site.view.is_leaving(&sender.node)).then(|| site.registry.token(row))
 }
 
-fn unpack(cast: WireCast) -> Queued {
+pub(super) fn unpack(cast: WireCast) -> Queued {
     Queued::new(None, cast.payload, cast.trace.and_then(TraceContext::from_wire).map(Into::into))
 }

@@ -125,9 +125,7 @@ impl Calls {
             return None;
         }
 
-        // The casts that this node keeps already may be the sender's earlier ones.
-        let owns_casts = self.backlogs.get(&key).is_some_and(Backlog::owns_casts);
-        let keeper = if owns_casts { &site.me } else { keeper(site, &key)? };
+        let keeper = self.keeper_of_next_cast(site, &key)?;
         let is_local = *keeper == site.me;
         if !is_local && !site.can_call(keeper) {
             return None;
@@ -146,6 +144,13 @@ impl Calls {
         let cast = Queued::new(None, call.payload.clone(), call.options.trace.clone());
         let Delivery { admitted, released } = self.keep_offered(step, routes, &key, kind.as_ref(), cast);
         Some(LocalSend { key, outcome: LocalOutcome { number, stays_open: false, admitted }, released })
+    }
+
+    /// The member that a local sender's cast is offered to.
+    pub(super) fn keeper_of_next_cast<'a>(&self, site: &'a Site, key: &Key) -> Option<&'a Member> {
+        // The casts that this node keeps already may be the sender's earlier ones.
+        let owns_casts = self.backlogs.get(key).is_some_and(Backlog::owns_casts);
+        if owns_casts { Some(&site.me) } else { keeper(site, key) }
     }
 
     fn send_locally(
@@ -231,7 +236,7 @@ impl Calls {
             return self.renumber(number);
         }
 
-        if reply.is_ok() && call.terms(step.now).form == Form::Cast {
+        if reply.is_ok() && (call.terms(step.now).form == Form::Cast || call.is_bundle()) {
             // The cast may be in a keeper's backlog, and not yet in a mailbox.
             self.mail.note_cast(step.now, call.key.clone(), from);
         }

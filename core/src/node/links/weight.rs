@@ -38,7 +38,9 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Call { payload, .. } | HubMessage::Datagram { payload } => payload.len(),
         HubMessage::TracedCall { payload, trace, .. } => payload.len() + trace_weight(trace),
         HubMessage::CallWithTerms { payload, trace, .. } => payload.len() + trace.as_deref().map_or(0, trace_weight),
-        HubMessage::Mail { request: MailRequest::Parcel { casts, .. }, .. } => casts
+        HubMessage::Mail {
+            request: MailRequest::Parcel { casts, .. } | MailRequest::Bundle { casts, .. }, ..
+        } => casts
             .iter()
             .map(|it| ENTRY_OVERHEAD + it.payload.len() + it.trace.as_deref().map_or(0, trace_weight))
             .sum(),

@@ -230,7 +230,12 @@ impl Draw<'_> {
             1 => HubMessage::Mail { number, id, request: MailRequest::Flush },
             2 => {
                 let casts = self.some(|draw| WireCast { payload: draw.raw(4).into(), trace: None });
-                HubMessage::Mail { number, id, request: MailRequest::Parcel { kind, casts } }
+                let request = if self.coin() {
+                    MailRequest::Parcel { kind, casts }
+                } else {
+                    MailRequest::Bundle { kind, casts }
+                };
+                HubMessage::Mail { number, id, request }
             }
             _ => {
                 let waits = [Wait::Never, Wait::InBacklog, Wait::ForRoom(self.span())];

@@ -58,9 +58,17 @@ pub enum MailRequest {
     },
     /// Asks for a reply once the receiver has passed on all casts that it keeps for the child.
     Flush,
+    /// New casts of the sender's callers, which go behind all messages that the receiver has for the child.
+    Bundle {
+        /// The kind that the casts are meant for.
+        kind: Kind,
+        /// The casts, oldest first.
+        #[serde(with = "bounded::list")]
+        casts: Vec<WireCast>,
+    },
 }
 
-/// A cast in a parcel.
+/// A cast in a parcel or a bundle.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireCast {
     /// The message.

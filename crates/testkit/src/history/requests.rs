@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub_history::checks::contract::MIN_PLANNED_TIMEOUT;
 use process_hub_history::checks::{Event, Outcome};
-use process_hub_typed::core::driver::{CallKey, Reply, Request, SendOptions, Trace, TraceContext};
+use process_hub_typed::core::driver::{CallKey, Reply, Request, Trace, TraceContext};
 use process_hub_typed::core::id::RequestId;
 use process_hub_typed::core::request::{CallError, GetOrStartOutcome};
 use process_hub_typed::core::steering::Steer;
@@ -48,34 +48,42 @@ pub(super) fn operation_of(trace: &Trace) -> Option<u64> {
 }
 
 impl HubHistory {
-    /// Numbers a message to a child, and puts the number into its trace.
+    /// Labels a message that the core is about to get.
     pub(super) fn label_message(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
-        let Request::Send { to: Target::Child(child), options: options @ SendOptions { trace: None, .. }, .. } =
-            request
-        else {
-            return;
-        };
+        let Request::Send { to: Target::Child(child), options, .. } = request else { return };
+        let Some(operation) = self.label(world, machine, child, &mut options.trace) else { return };
 
-        let child = child.clone();
-        let operation = self.requests.last_operation + 1;
-        let Some(trace) = trace_of(operation) else { return };
-        if !self.ordinary_children.contains(&child) {
-            return;
+        if options.is_call || options.waits_for_room {
+            self.record(world, child, Event::Awaited { node: &node(machine), operation });
         }
 
         let has_time = options.timeout >= MIN_PLANNED_TIMEOUT;
-        options.trace = Some(trace);
+        self.requests
+            .open
+            .insert((machine, id), OpenRequest::Message { child: child.clone(), operation, has_time });
+    }
+
+    /// Labels a cast on credit. Its sender has `Ok`, so the checks treat it as any confirmed cast.
+    pub(crate) fn label_owed(&mut self, world: &World, machine: usize, child: &ChildId, trace: &mut Option<Trace>) {
+        if let Some(operation) = self.label(world, machine, child, trace) {
+            self.record(world, child, Event::Awaited { node: &node(machine), operation });
+            self.record(world, child, Event::Accepted { operation });
+        }
+    }
+
+    /// Numbers a message to an ordinary child, and puts the number into its trace, unless it has a trace already.
+    fn label(&mut self, world: &World, machine: usize, child: &ChildId, trace: &mut Option<Trace>) -> Option<u64> {
+        if trace.is_some() || !self.ordinary_children.contains(child) {
+            return None;
+        }
+
+        let operation = self.requests.last_operation + 1;
+        *trace = Some(trace_of(operation)?);
         self.requests.last_operation = operation;
         self.requests.last_sent_at = world.now();
         self.contract.may_fail_messages |= !self.contract.is_ready(machine);
-        self.record(world, &child, Event::Send { node: &node(machine), operation });
-
-        if options.is_call || options.waits_for_room {
-            self.record(world, &child, Event::Awaited { node: &node(machine), operation });
-        }
-        self.requests
-            .open
-            .insert((machine, id), OpenRequest::Message { child, operation, has_time });
+        self.record(world, child, Event::Send { node: &node(machine), operation });
+        Some(operation)
     }
 
     pub(crate) fn record_handling(&mut self, world: &World, key: InstanceKey, call: Option<&CallKey>, trace: &Trace) {

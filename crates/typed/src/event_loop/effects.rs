@@ -398,6 +398,13 @@ impl Driver {
                 *phase = Some(core.phase());
                 changed
             });
+
+            if core.phase() == Phase::Leaving {
+                for (child, count) in hub.shared().owed.close() {
+                    self.follow_ups
+                        .push_back(Input::CastsOwed { hub: id.clone(), id: child, count });
+                }
+            }
         }
 
         self.check_peers(now);

@@ -419,6 +419,7 @@ impl Driver {
                     self.run_follow_ups(now);
                 }
                 Report::Dropped(id, cause, count) => self.handle(now, Input::Dropped { hub, id, cause, count }),
+                Report::CastsOwed(id, count) => self.handle(now, Input::CastsOwed { hub, id, count }),
                 Report::ShortcutUsed => self.shortcuts.schedule_recall(now),
             }
         }

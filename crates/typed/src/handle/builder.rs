@@ -256,6 +256,7 @@ impl HubBuilder {
             lease_end: Default::default(),
             change_round: Default::default(),
             remote: Remote::new(node.map_seed),
+            owed: Default::default(),
             watchdog: Default::default(),
             unapplied_endings: Arc::default(),
             allows_direct: self.direct,

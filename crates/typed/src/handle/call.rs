@@ -17,6 +17,7 @@ use tokio::sync::oneshot;
 
 use crate::child::Child;
 use crate::child::codec;
+use crate::handle::credit::{CreditTerms, Order};
 use crate::handle::resend::{PendingSend, ResendPolicy};
 use crate::instance::current::CurrentInstance;
 use crate::instance::direct::message::{Answer, Awaited, Call, Cast};
@@ -44,6 +45,8 @@ pub(crate) enum WhenFull {
 #[derive(Clone, Copy)]
 pub(crate) struct CastTerms<'a> {
     pub(crate) when_full: WhenFull,
+    /// Whether the sender may go on before the cast is confirmed.
+    pub(crate) takes_credit: bool,
     pub(crate) timeout: Duration,
     /// The spec from which a missing child starts again.
     pub(crate) spec: Option<&'a ChildSpec>,
@@ -146,7 +149,14 @@ impl Hub {
     ) -> Result<(), CallError> {
         let payload = codec::encode_message::<C>(&message)?;
         let options = from_here(terms.options(), Some(C::KIND));
-        let sending = PendingSend { to, payload, options };
+        let credit = CreditTerms::of::<C>(terms.spec);
+        let order = if terms.takes_credit {
+            Order::OnCredit(&credit)
+        } else {
+            Order::BehindOwed
+        };
+
+        let sending = PendingSend { to, payload, options, order };
         sending.run_restarting::<C>(self, ticket, terms.spec).await.map(drop)
     }
 
@@ -161,7 +171,7 @@ impl Hub {
 
     /// Casts an encoded message, through the driver.
     pub(crate) async fn cast_bytes(&self, to: Target, payload: Bytes, terms: CastTerms<'_>) -> Result<(), CallError> {
-        let sending = PendingSend { to, payload, options: from_here(terms.options(), None) };
+        let sending = PendingSend { to, payload, options: from_here(terms.options(), None), order: Order::BehindOwed };
         sending.run(self, None).await.map(drop)
     }
 
@@ -303,7 +313,7 @@ impl Hub {
             None => self.send(to, payload, options, ticket).await,
             Some(resend) => {
                 options.waits_for_room = resend.waits_for_room;
-                let sending = PendingSend { to, payload, options };
+                let sending = PendingSend { to, payload, options, order: Order::BehindOwed };
                 Box::pin(sending.run_restarting::<C>(self, ticket, resend.spec.as_ref())).await
             }
         };
@@ -319,7 +329,8 @@ impl Hub {
         options: SendOptions,
         ticket: Option<Ticket>,
     ) -> impl Future<Output = Result<Bytes, CallError>> {
-        self.attempt(to, payload, options, ticket).map(|outcome| Ok(outcome??))
+        self.attempt(to, payload, options, ticket, Order::BehindOwed)
+            .map(|outcome| Ok(outcome??))
     }
 
     /// Like [`Hub::send`], but only the inner error allows another attempt. The ways through a witness and through the
@@ -330,12 +341,14 @@ impl Hub {
         payload: Bytes,
         options: SendOptions,
         ticket: Option<Ticket>,
+        order: Order<'_>,
     ) -> Result<Result<Bytes, Refusal>, CallError> {
         let kind = options.kind.clone();
         let is_by_name = matches!(to, Target::Child(_));
-        let reply = match self.witness() {
-            Some(witness) => Box::pin(self.transmit_witnessed(&**witness, to, payload, options, ticket)).await?,
-            None => self.transmit(to, payload, options, ticket).await?,
+        // A witness has carried an owed cast when its sender sent it.
+        let reply = match self.witness().filter(|_| !matches!(order, Order::Owed)) {
+            Some(witness) => Box::pin(self.transmit_witnessed(&**witness, to, payload, options, ticket, order)).await?,
+            None => self.transmit(to, payload, options, ticket, order).await?,
         };
 
         let result = match reply {
@@ -367,6 +380,7 @@ impl Hub {
         payload: Bytes,
         options: SendOptions,
         ticket: Option<Ticket>,
+        order: Order<'_>,
     ) -> Result<Reply, CallError> {
         let message = Outgoing {
             hub: self,
@@ -375,32 +389,38 @@ impl Hub {
             options: options.clone(),
         };
         witness
-            .carry(message, Box::pin(self.transmit(to, payload, options, ticket)))
+            .carry(message, Box::pin(self.transmit(to, payload, options, ticket, order)))
             .await
     }
 
-    /// A call goes straight to the link to its child's node if a route is open.
+    /// A message goes straight to the link to its child's node if a route is open.
     async fn transmit(
         &self,
         to: Target,
         payload: Bytes,
-        options: SendOptions,
+        mut options: SendOptions,
         ticket: Option<Ticket>,
+        order: Order<'_>,
     ) -> Result<Reply, CallError> {
-        // Only the driver can end a callback's wait for room.
-        let may_hold_up_move = options.waits_for_room && CurrentInstance::get().is_some();
-        let direct = if options.is_call && !may_hold_up_move {
-            self.0.call_remote(&to, &payload, &options)
-        } else {
-            None
-        };
+        if let Order::OnCredit(terms) = order
+            && self.cast_on_credit(to.id(), &payload, &options, terms)
+        {
+            return Ok(Reply::Cast(Ok(())));
+        }
 
-        match direct {
+        if !matches!(order, Order::Owed)
+            && let Some(earlier) = self.0.owed.casts_to(to.id())
+            && !Box::pin(self.await_owed(earlier, &mut options)).await
+        {
+            return Err(Refusal::Overloaded(to.id().clone()).into());
+        }
+
+        match self.0.call_remote(&to, &payload, &options) {
             Some(reply) => {
                 // The call is in the link's queue already. Kept until the reply, the ticket would prevent every local
                 // route of its shard from opening.
                 drop(ticket);
-                Ok(reply.await.map_err(|_| Closed)?)
+                reply.await.map_err(|_| Closed)?
             }
             None => Box::pin(self.ask_driver(to, payload, options, ticket)).await,
         }

@@ -92,6 +92,9 @@ impl<C: Child> ChildRef<C> {
     /// Sends a message without waiting for a reply. At a full mailbox, waits for room within the timeout. The message is
     /// handled at most once, and one sender's awaited messages keep their order.
     ///
+    /// In a burst to another node, casts go on credit: they return at once, and this node delivers them or counts them
+    /// as dropped. [`ChildRef::with_backpressure`] awaits each confirmation.
+    ///
     /// A callback's cast to its own instance never waits. Once a callback's child must move or stop, each of its waits
     /// ends after 250 ms.
     ///
@@ -115,7 +118,9 @@ impl<C: Child> ChildRef<C> {
 
     fn cast_terms(&self, when_full: WhenFull) -> CastTerms<'_> {
         let spec = self.resend.as_ref().and_then(|resend| resend.spec.as_ref());
-        CastTerms { when_full, timeout: self.timeout, spec }
+        let has_backpressure = self.resend.as_ref().is_some_and(|resend| resend.waits_for_room);
+        let takes_credit = when_full == WhenFull::Wait && self.pid.is_none() && !has_backpressure;
+        CastTerms { when_full, takes_credit, timeout: self.timeout, spec }
     }
 
     /// [`ChildRef::call`] for a message with its own reply type.

@@ -4,6 +4,7 @@ mod address;
 mod builder;
 pub(crate) mod call;
 mod child_ref;
+mod credit;
 mod departure;
 pub(crate) mod events;
 mod get_or_start;

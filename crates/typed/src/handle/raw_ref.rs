@@ -80,7 +80,7 @@ impl RawChildRef {
     }
 
     fn cast_terms(&self, when_full: WhenFull) -> CastTerms<'static> {
-        CastTerms { when_full, timeout: self.timeout, spec: None }
+        CastTerms { when_full, takes_credit: false, timeout: self.timeout, spec: None }
     }
 
     fn target(&self) -> Target {

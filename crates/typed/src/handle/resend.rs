@@ -10,6 +10,7 @@ use process_hub_core::driver::SendOptions;
 use process_hub_core::request::{CallError as Refusal, Target};
 use process_hub_core::spec::ChildSpec;
 
+use crate::handle::credit::Order;
 use crate::instance::direct::Ticket;
 use crate::{CallError, Child, GetOrStartError, Hub};
 
@@ -22,13 +23,14 @@ pub(crate) struct ResendPolicy {
 }
 
 /// An encoded message on its way. The timeout of its options covers all attempts.
-pub(super) struct PendingSend {
+pub(super) struct PendingSend<'a> {
     pub(super) to: Target,
     pub(super) payload: Bytes,
     pub(super) options: SendOptions,
+    pub(super) order: Order<'a>,
 }
 
-impl PendingSend {
+impl PendingSend<'_> {
     /// Returns the reply to a call. At the deadline, returns the last refusal.
     pub(super) async fn run(&self, hub: &Hub, mut ticket: Option<Ticket>) -> Result<Bytes, CallError> {
         let runtime = hub.runtime();
@@ -39,7 +41,7 @@ impl PendingSend {
             let mut options = self.options.clone();
             options.timeout = deadline.since(began);
             let sent = hub
-                .attempt(self.to.clone(), self.payload.clone(), options, ticket.take())
+                .attempt(self.to.clone(), self.payload.clone(), options, ticket.take(), self.order)
                 .await?;
             attempts.note_duration(runtime.now().since(began));
 

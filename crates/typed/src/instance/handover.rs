@@ -14,7 +14,7 @@ use crate::child::unread;
 use crate::child::{Child, ChildError};
 use crate::instance::belongings::Inheritance;
 use crate::instance::mailbox::{AcceptState, Freeze, Mailbox};
-use crate::instance::{Interruption, Outcome, belongings, guarded_until, outcome, report, serving};
+use crate::instance::{Interruption, Outcome, belongings, debts, guarded_until, outcome, report, serving};
 use crate::observe::witness::Narrator;
 use crate::runtime::wait::yield_now;
 
@@ -48,7 +48,8 @@ pub(super) async fn prepare<C: Child>(
 
             let was_busy = mailbox.snapshot.begin();
             if was_busy {
-                until = ctx.hub().runtime().sleep_until(ctx.node_time() + freeze.timeout);
+                freeze.until = ctx.node_time() + freeze.timeout;
+                until = ctx.hub().runtime().sleep_until(freeze.until);
                 report(ctx, ChildEvent::SnapshotPending { attempt: freeze.attempt, is_busy: false });
             }
 
@@ -76,6 +77,9 @@ pub(super) async fn prepare<C: Child>(
     if matches!(interruption, Some(Interruption::Killed { .. })) {
         return outcome(ctx, interruption);
     }
+
+    let spare_time = freeze.spare_time(ctx.node_time());
+    debts::settle(ctx, mailbox, spare_time).await;
 
     // If the child has no state to hand over, report an empty state.
     let state = state.map(|state| state.flatten().map_or_else(Bytes::new, State::into_bytes));

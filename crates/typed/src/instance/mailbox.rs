@@ -5,7 +5,7 @@
 //!
 //! | party | does | with |
 //! |---|---|---|
-//! | the loop, and a link on a direct route | appends encoded messages | `push` |
+//! | the loop, and a link on a direct route | appends encoded messages | `push`, `push_within` |
 //! | a local handle on a direct route | appends typed messages | `push_call`, `push_cast` |
 //! | the loop | commands the task | `begin`, `serve`, `set_role`, `accept_state`, `freeze`, `stop`, `kill` |
 //! | the task | takes its next action: a kill first, then a stop, another command, or a message | `poll_next` |
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::__private::host::idle;
-use process_hub_core::__private::host::room::{Usage, cast_capacity};
+use process_hub_core::__private::host::room::{RoomWait, Usage, cast_capacity};
 use process_hub_core::Time;
 use process_hub_core::driver::{Belongings, CallKey, Queued, StateUse, StopReason, Trace};
 use process_hub_core::id::Token;
@@ -218,6 +218,19 @@ impl Mailbox {
         }
         state.queue.push_back(MailboxEntry::Encoded(envelope));
         Ok(state.take_waker(WaitsFor::Message))
+    }
+
+    /// Like [`Mailbox::push`], within the casts' share of the mailbox if `is_half`. Also returns the room that is left.
+    pub(crate) fn push_within(
+        &self,
+        envelope: Envelope,
+        capacity: usize,
+        is_half: bool,
+    ) -> Option<(Option<Waker>, usize)> {
+        let mut state = self.state();
+        let room = RoomWait::new(is_half).free(state.usage(capacity)).checked_sub(1)?;
+        state.queue.push_back(MailboxEntry::Encoded(envelope));
+        Some((state.take_waker(WaitsFor::Message), room))
     }
 
     /// Appends a direct call (a call from the same node that bypasses the driver).

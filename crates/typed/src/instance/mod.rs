@@ -53,6 +53,7 @@ pub(crate) mod background;
 pub(crate) mod beginning;
 pub(crate) mod belongings;
 pub(crate) mod current;
+mod debts;
 pub(crate) mod deferral;
 pub(crate) mod direct;
 mod grace;
@@ -545,7 +546,8 @@ async fn run_async<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mail
 /// Runs [`Child::stop`], the last callback.
 async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, cause: StopCause) -> Outcome {
     belongings::report_left_behind(ctx, mailbox, &cause);
-    if matches!(cause, StopCause::Told(StopReason::Moved | StopReason::Leaving)) {
+    let has_moved = matches!(cause, StopCause::Told(StopReason::Moved | StopReason::Leaving));
+    if has_moved {
         mailbox.note_moved();
     }
 
@@ -560,6 +562,10 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
         child.stop(cause, ctx).await;
     };
     let interruption = guarded(mailbox, last).await.err();
+    if has_moved {
+        debts::settle(ctx, mailbox, debts::WAIT_AFTER_STOP).await;
+    }
+
     match outcome(ctx, interruption) {
         Outcome::Done => Outcome::Ended(reason),
         Outcome::Ended(ExitReason::Error(error)) => {

@@ -6,13 +6,13 @@
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use process_hub_core::__private::shortcut::{Taken, Traffic};
+use process_hub_core::__private::shortcut::{Incoming, Taken, Traffic};
 use process_hub_core::Time;
-use process_hub_core::driver::{Packet, Queued};
+use process_hub_core::driver::{Packet, Queued, Reply};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::instance::direct::remote::SharedShortcut;
-use crate::instance::mailbox::Envelope;
+use crate::instance::mailbox::{Envelope, Mailbox};
 use crate::instance::overload::CallWindow;
 use crate::links::LinkId;
 use crate::runtime::Runtime;
@@ -131,34 +131,40 @@ impl<'a> Receiver<'a> {
         let (handle, shortcut) = &*found;
         let shared = handle.shared();
         let mut waker = None;
-        let taken = shortcut.lock().receive(
-            now,
-            message,
-            |id, sequence, kind, Queued { call, payload, trace, deadline, .. }| {
-                let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
-                let window = deadline.map(|deadline| CallWindow { since: now, deadline });
-                let shortcut = call.as_ref().map(|_| shortcut.clone());
-                let envelope = Envelope { payload, call, window, trace, shortcut };
-                let accepts = |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
-                let pushed = shared
-                    .routes
-                    .deliver(id, sequence, now, envelope, node.mailbox_capacity, accepts);
-                let Some(woken) = pushed else { return false };
-                if let Some((witness, payload)) = seen {
-                    witness.delivered(hub, sequence, &payload);
-                }
+        let deliver = |Incoming { id, sequence, kind, message, is_half }: Incoming<'_>| {
+            let Queued { call, payload, trace, deadline, .. } = message;
+            let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
+            let window = deadline.map(|deadline| CallWindow { since: now, deadline });
+            let shortcut = call.as_ref().map(|_| shortcut.clone());
+            let envelope = Envelope { payload, call, window, trace, shortcut };
 
-                waker = woken;
-                true
-            },
-        );
+            let accepts = |at| kind.is_none_or(|kind| shared.kinds.at(at).is_some_and(|(found, _)| found == kind));
+            let push = |mailbox: &Mailbox| mailbox.push_within(envelope, node.mailbox_capacity, is_half);
+            let (woken, room) = shared.routes.deliver(id, sequence, now, accepts, push)??;
+            if let Some((witness, payload)) = seen {
+                witness.delivered(hub, sequence, &payload);
+            }
 
-        match taken? {
+            waker = woken;
+            Some(room)
+        };
+
+        let taken = shortcut.lock().receive(now, message, deliver)?;
+        match taken {
             Taken::Delivered => {
                 shared.ask_for_recall();
                 self.wakeups.delivered(waker, node.mailbox_capacity);
             }
-            Taken::Answered(answer, reply) => self.wakeups.reply(answer, reply),
+            Taken::Confirm(confirmation) => {
+                shared.ask_for_recall();
+                self.wakeups.delivered(waker, node.mailbox_capacity);
+                shortcut.confirm(now, confirmation, &node.runtime);
+            }
+            Taken::Answered(caller, reply) => self.wakeups.answer(caller.answer, reply),
+            Taken::Confirmed { caller, id, room } => {
+                shared.renew_credit(now, &id, room);
+                self.wakeups.answer(caller.answer, Reply::Cast(Ok(())));
+            }
         }
 
         Some(())

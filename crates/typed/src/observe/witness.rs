@@ -33,6 +33,9 @@ pub trait Witness: Debug + Send + Sync {
     /// May add a trace to a caller's message, by which [`Witness::handles`] recognises the message on any node.
     fn label(&self, _input: &mut Input) {}
 
+    /// The same for a cast that the node accepts on credit, so that its sender gets `Ok` at once.
+    fn label_owed(&self, _hub: &HubId, _id: &ChildId, _trace: &mut Option<Trace>) {}
+
     /// An instance has taken a message with a trace from its mailbox.
     fn handles(&self, _hub: &HubId, _sequence: u64, _call: Option<&CallKey>, _trace: &Trace) {}
 

@@ -16,6 +16,7 @@ use crate::child::kinds::Kinds;
 use crate::child::resources::Resources;
 use crate::instance::awake::Awake;
 use crate::instance::direct::Routes;
+use crate::instance::direct::owed::OwedCasts;
 use crate::instance::direct::remote::Remote;
 use crate::instance::direct::watchdog::Watchdog;
 use crate::observe::timing::Timing;
@@ -54,6 +55,7 @@ pub(crate) struct HubShared {
     /// A copy of the core's [`change_round`](process_hub_core::Hub::change_round).
     pub(crate) change_round: AtomicU16,
     pub(crate) remote: Remote,
+    pub(crate) owed: OwedCasts,
     pub(crate) watchdog: Watchdog,
     /// Tracks the [`Report::Ending`] reports that the driver has not applied yet. Each holds a clone of this `Arc`, so
     /// the reference count shows whether any is outstanding.

@@ -35,6 +35,8 @@ pub(crate) enum Report {
     Room,
     /// This many messages to the child are lost.
     Dropped(ChildId, DropCause, u64),
+    /// This leaving node still owes the child this many casts. This report is about no instance.
+    CastsOwed(ChildId, u64),
 }
 
 impl From<ChildEvent> for Report {

@@ -1,5 +1,6 @@
 //! The ways in which a message reaches a child.
 
+mod credit;
 mod deadlines;
 mod direct;
 mod frames;

@@ -28,6 +28,8 @@ fn main() -> Result<()> {
     let operations = match std::env::args().nth(1).as_deref() {
         Some("local_call") => typed::calls("n1")?,
         Some("remote_call") => typed::calls("n2")?,
+        Some("remote_cast") => typed::casts(1)?,
+        Some("remote_cast_to_many") => typed::casts(CHILDREN)?,
         Some("start") => typed::starts()?,
         Some("start_in_a_batch") => typed::batches()?,
         Some("move") => typed::moves()?,

@@ -153,6 +153,34 @@ pub fn calls(node: &str) -> Result<usize> {
     Ok(CALLS)
 }
 
+/// Casts in turn to at most this many children on the other node.
+pub fn casts(receivers: usize) -> Result<usize> {
+    /// After this many casts, the sender waits until they are handled. Earlier commits drop casts at a full mailbox.
+    const WINDOW: usize = 500;
+
+    let cluster = Cluster::with_handover()?;
+    let mut children = cluster.runtime.block_on(cluster.start_children())?;
+    children.retain(|child| runs_on(child, "n2"));
+    children.truncate(receivers);
+
+    cluster.count(async || {
+        for (number, child) in (1..=CALLS).zip(children.iter().cycle()) {
+            child.cast(1).await?;
+            if number % WINDOW == 0 {
+                child.call(0).await?;
+            }
+        }
+        Ok(())
+    })?;
+
+    let mut total = 0;
+    for child in &children {
+        total += cluster.runtime.block_on(child.call(0))?;
+    }
+    assert_eq!(total, CALLS as u64);
+    Ok(CALLS)
+}
+
 /// Sends a large `Bytes` to a child on the other node, which returns it.
 pub fn large_calls() -> Result<usize> {
     let cluster = Cluster::with_handover()?;

@@ -1,7 +1,8 @@
 //! Calls between two members that need no step of the core. Only for `process-hub-typed`.
 //!
 //! A [`Shortcut`] is a state machine of its own for the calls of one hub on one link, so a driver can run it on any
-//! thread. It handles only the usual case: a call reaches a serving instance, and the reply comes soon. The node
+//! thread. It handles only the usual case: a call reaches a serving instance, and the reply comes soon, or a cast finds
+//! room in the mailbox. The node
 //! *lends* it the right to do so, and *recalls* its calls for every other case. A recalled call is an ordinary call of
 //! the core, so timeouts, moves and lost links have one implementation. The peer receives the same messages either way.
 //!
@@ -25,6 +26,7 @@ mod tests;
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
+use alloc::collections::btree_map::Entry;
 use core::ops::Range;
 use core::time::Duration;
 
@@ -57,14 +59,14 @@ pub struct RemoteCopy {
     token: u64,
 }
 
-/// A local caller's call.
+/// A local caller's call, or a cast that waits for room.
 #[derive(Clone, Debug)]
 pub struct Outgoing<'a> {
     /// The receiver.
     pub to: &'a Target,
     /// The message.
     pub payload: &'a Bytes,
-    /// The options of a call. The driver has checked the kind.
+    /// The options. The driver has checked the kind.
     pub options: &'a SendOptions,
 }
 
@@ -73,8 +75,34 @@ pub struct Outgoing<'a> {
 pub enum Taken<T> {
     /// A call or cast is in an instance's mailbox.
     Delivered,
+    /// A cast is in an instance's mailbox, and the driver must send this confirmation. An inquiry repairs its loss.
+    Confirm(Packet),
     /// This caller gets this reply.
     Answered(T, Reply),
+    /// This caller's cast is in the mailbox of this child, which has `room` for further casts.
+    Confirmed {
+        /// The caller.
+        caller: T,
+        /// The child.
+        id: ChildId,
+        /// See [`Credit::renew`](crate::__private::host::credit::Credit::renew).
+        room: u32,
+    },
+}
+
+/// The peer's message to a local instance.
+#[derive(Debug)]
+pub struct Incoming<'a> {
+    /// The child.
+    pub id: &'a ChildId,
+    /// The instance's sequence number.
+    pub sequence: u64,
+    /// The kind that the child must have.
+    pub kind: Option<&'a Kind>,
+    /// The message.
+    pub message: Queued,
+    /// Whether the message may enter only the [casts' share](crate::__private::host::room::cast_capacity) of the mailbox.
+    pub is_half: bool,
 }
 
 /// A call that was sent, and has no reply yet.
@@ -138,7 +166,9 @@ impl<T> Shortcut<T> {
         core::mem::take(&mut self.has_received)
     }
 
-    pub(crate) fn hub(&self) -> &HubId {
+    /// The hub whose calls the shortcut carries.
+    #[must_use]
+    pub fn hub(&self) -> &HubId {
         &self.hub
     }
 
@@ -168,7 +198,13 @@ impl<T> Shortcut<T> {
         self.core_calls_since_loan += 1;
     }
 
-    /// Sends a call to `copy`, which [`Node::remote_copy`](crate::__private::NodeExt::remote_copy) has named since the
+    /// Whether the shortcut declines all further calls.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        self.is_closed
+    }
+
+    /// Sends a call or a cast to `copy`, which [`Node::remote_copy`](crate::__private::NodeExt::remote_copy) has named since the
     /// child last changed. `send` queues a packet on the link, or returns false.
     ///
     /// # Errors
@@ -182,7 +218,8 @@ impl<T> Shortcut<T> {
         send: impl FnOnce(Packet) -> bool,
     ) -> Result<(), T> {
         let is_addressed = match to {
-            Target::Child(_) => true,
+            Target::Child(_) => options.is_call || options.waits_for_room,
+            Target::Pid(..) if !options.is_call => false,
             Target::Pid(_, pid) => (&pid.node, pid.boot, pid.sequence) == (&self.peer.node, copy.boot, copy.sequence),
         };
         let has_number =
@@ -199,14 +236,14 @@ impl<T> Shortcut<T> {
             Wait::Never
         };
 
-        let terms = CallTerms { form: Form::Call, wait };
+        let terms = CallTerms { form: if options.is_call { Form::Call } else { Form::Cast }, wait };
         let trace = wire_trace(options.trace.as_ref());
         let call = CallRef {
             number,
             id: to.id(),
             sequence: copy.sequence,
             terms,
-            timeout: Some(options.timeout),
+            timeout: options.is_call.then_some(options.timeout),
             kind: None,
             trace: trace.as_ref(),
             payload,
@@ -241,32 +278,26 @@ impl<T> Shortcut<T> {
     }
 
     /// Takes a call, a cast or a reply from the peer; `None` if the shortcut declines the packet. `deliver` puts a
-    /// message into the mailbox of the instance with the given child, sequence number and kind. It returns false unless the
-    /// core has delivered to that instance, and has emitted no other effect about the instance or its child since.
+    /// message into its instance's mailbox, and returns the room that is left for such messages. It returns `None`
+    /// unless the core has delivered to that instance, and has emitted no other effect about the instance or its child
+    /// since.
     pub fn receive(
         &mut self,
         now: Time,
         Packet(message): &Packet,
-        deliver: impl FnOnce(&ChildId, u64, Option<&Kind>, Queued) -> bool,
+        deliver: impl FnOnce(Incoming<'_>) -> Option<usize>,
     ) -> Option<Taken<T>> {
         let call = match message {
             Message::Hub { hub, body } if *hub == self.hub => match body {
-                // The core sends such a call to the child's next copy.
-                HubMessage::CallReply { reply: Err(CallError::NotFound(_)), .. } => return None,
-                HubMessage::CallReply { number, reply } => {
-                    let open = self.sent.remove(number)?;
-                    self.has_received = true;
-                    return Some(Taken::Answered(open.caller, Reply::Call(reply.clone())));
-                }
+                HubMessage::CallReply { number, reply } => return self.reply_arrived(*number, reply),
                 body => body.as_call()?,
             },
             _ => return None,
         };
         let CallRef { number, id, sequence, terms, kind, .. } = call;
-        let reply = terms.is_answered();
 
-        // Only the core confirms casts.
-        if reply && terms.form != Form::Call {
+        // The core tracks such a cast, so that it never follows its child.
+        if terms.form == Form::PinnedCast {
             return None;
         }
 
@@ -275,19 +306,50 @@ impl<T> Shortcut<T> {
             .caller_history
             .as_mut()
             .filter(|received| !self.is_closed && number > received.highest_seen())?;
-        let queued = call.queued(now, &self.peer);
-        let deadline = queued.deadline;
-        if !deliver(id, sequence, kind, queued) {
-            return None;
-        }
+
+        let needs_confirmation = terms.form == Form::Cast && terms.waits_for_room();
+        let mut message = call.queued(now, &self.peer);
+        message.call.take_if(|_| needs_confirmation);
+        let deadline = message.deadline;
+        let room = deliver(Incoming { id, sequence, kind, message, is_half: needs_confirmation })?;
 
         received.record_if_new(number);
-        self.delivered.extend(reply.then_some(((sequence, number), deadline)));
         self.has_received = true;
-        if !reply {
+        if needs_confirmation {
+            let room = u32::try_from(room).unwrap_or(u32::MAX);
+            let reply = Ok(Bytes::copy_from_slice(&room.to_le_bytes()));
+            received.store_outcome(now, number, CallOutcome::Answered(reply.clone()));
+            return Some(Taken::Confirm(self.packet(HubMessage::CallReply { number, reply })));
+        }
+
+        if terms.is_answered() {
+            self.delivered.insert((sequence, number), deadline);
+        } else {
             self.cast_bytes = self.cast_bytes.saturating_add(weight_of(call.payload));
         }
         Some(Taken::Delivered)
+    }
+
+    fn reply_arrived(&mut self, number: u64, reply: &Result<Bytes, CallError>) -> Option<Taken<T>> {
+        let Entry::Occupied(open) = self.sent.entry(number) else { return None };
+        let options = &open.get().options;
+
+        let taken = match reply {
+            // The core sends such a message to the child's next copy.
+            Err(CallError::NotFound(_)) => return None,
+            // Only the driver knows whether the sender may go on waiting.
+            Err(_) if options.waits_for_room => return None,
+            // The core's confirmation names no room. That cast may be in a backlog, which later ones must not overtake.
+            Ok(room) if !options.is_call => {
+                let room = u32::from_le_bytes(room[..].try_into().ok()?);
+                let open = open.remove();
+                Taken::Confirmed { id: open.to.id().clone(), caller: open.caller, room }
+            }
+            _ => Taken::Answered(open.remove().caller, Reply::Call(reply.clone())),
+        };
+
+        self.has_received = true;
+        Some(taken)
     }
 
     /// Sends an instance's reply to the call with this number, and keeps the reply in case the link loses it. Returns
@@ -319,8 +381,16 @@ impl<T> Shortcut<T> {
         self.caller_history = None;
         self.delivered = BTreeMap::new();
         core::mem::take(&mut self.sent).into_values().map(|open| {
-            let OpenCall { caller, to, .. } = *open;
-            (caller, Reply::Call(Err(CallError::Gone(to.id().clone()))))
+            let OpenCall { caller, to, options, .. } = *open;
+            let gone = CallError::Gone(to.id().clone());
+            (
+                caller,
+                if options.is_call {
+                    Reply::Call(Err(gone))
+                } else {
+                    Reply::Cast(Err(gone))
+                },
+            )
         })
     }
 

@@ -53,14 +53,14 @@ fn call_child(shortcut: &mut Shortcut<char>) -> Option<u64> {
 
 fn answer(shortcut: &mut Shortcut<char>, number: u64, reply: Result<Bytes, CallError>) -> Option<Taken<char>> {
     let packet = shortcut.packet(HubMessage::CallReply { number, reply });
-    shortcut.receive(Time::ZERO, &packet, |_, _, _, _| unreachable!("a reply reaches no mailbox"))
+    shortcut.receive(Time::ZERO, &packet, |_| unreachable!("a reply reaches no mailbox"))
 }
 
 /// Whether the shortcut takes the peer's call to the instance 7, whose mailbox may be full.
 fn accepts_call(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> bool {
     let body = HubMessage::Call { number, id: child(), sequence: 7, reply: true, payload: Bytes::new() };
     let packet = shortcut.packet(body);
-    shortcut.receive(Time::ZERO, &packet, |_, _, _, _| has_room).is_some()
+    shortcut.receive(Time::ZERO, &packet, |_| has_room.then_some(0)).is_some()
 }
 
 #[test]

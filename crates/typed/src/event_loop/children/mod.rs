@@ -525,10 +525,8 @@ impl Children {
         }
 
         let Some(child) = shared.kinds.child_type(instance.kind_index) else { return };
-        let has_opened = shared
-            .routes
-            .open(id, (child, instance.kind_index), sequence, &instance.mailbox);
-        if has_opened {
+        let kind = (child, instance.kind_index);
+        if shared.routes.open(id, kind, sequence, &instance.mailbox, &shared.owed) {
             local.routed.insert(sequence, id.clone());
         }
     }

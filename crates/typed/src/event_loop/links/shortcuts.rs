@@ -13,8 +13,9 @@ use process_hub_core::config::limits;
 use process_hub_core::driver::{Input, Packet};
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, RequestId};
 
+use crate::event_loop::callback_waits::CallbackWait;
 use crate::event_loop::{Caller, Driver};
-use crate::instance::direct::remote::SharedShortcut;
+use crate::instance::direct::remote::{RemoteCaller, SharedShortcut};
 use crate::shared::Hub;
 
 /// A hub and a peer.
@@ -129,8 +130,12 @@ impl Driver {
             }
         }
 
-        while let Some(key) = self.shortcuts.due.pop_first() {
-            self.renew_shortcut(now, key);
+        // A recall may have found a callback whose wait must end.
+        while !self.follow_ups.is_empty() || !self.shortcuts.due.is_empty() {
+            self.run_follow_ups(now);
+            while let Some(key) = self.shortcuts.due.pop_first() {
+                self.renew_shortcut(now, key);
+            }
         }
 
         if self.shortcuts.called_children.is_empty() {
@@ -177,17 +182,27 @@ impl Driver {
     }
 
     fn recall(&mut self, now: Time, shortcut: &SharedShortcut) {
-        let failed = self.node.recall(now, &mut shortcut.lock(), |answer| {
+        let mut waiters = Vec::new();
+        let failed = self.node.recall(now, &mut shortcut.lock(), |RemoteCaller { answer, waiter }| {
             let id = RequestId(self.next_request);
             self.next_request += 1;
-            self.callers.insert(id, Caller::Handle(answer));
+            self.callers.insert(id, Caller::Message(answer));
+            waiters.extend(waiter.map(|sender| (id, sender)));
             // The call's deadline may be the core's next timeout.
             self.caches.forget_timeout();
             id
         });
 
-        for (answer, reply) in failed {
-            self.children.wakeups.reply(answer, reply);
+        for (caller, reply) in failed {
+            self.children.wakeups.answer(caller.answer, reply);
+        }
+        for (id, sender) in waiters {
+            let hub = shortcut.lock().hub().clone();
+            self.callback_waits
+                .insert(id, CallbackWait { sender, hub, is_last_attempt: false });
+            if self.children.is_hurried(sender) {
+                self.follow_ups.extend(self.callback_waits.hurry(id));
+            }
         }
     }
 }

@@ -8,15 +8,15 @@
 //! Messages from other nodes use the same routes, and [`remote`] has the routes to other nodes.
 
 pub(crate) mod message;
+pub(crate) mod owed;
 pub(crate) mod remote;
 #[cfg(test)]
 mod tests;
 pub(crate) mod watchdog;
 
 use std::any::TypeId;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering, fence};
 use std::sync::{Arc, PoisonError, RwLock};
-use std::task::Waker;
 
 use hashbrown::HashTable;
 use process_hub_core::Time;
@@ -24,7 +24,8 @@ use process_hub_core::id::ChildId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::child::Child;
-use crate::instance::mailbox::{Envelope, Mailbox};
+use crate::instance::direct::owed::OwedCasts;
+use crate::instance::mailbox::Mailbox;
 
 const SHARDS: usize = 256;
 
@@ -91,17 +92,20 @@ impl Routes {
         Time(self.usable_until.load(Ordering::Acquire))
     }
 
-    /// Opens the route to a child that has none. Returns false while a [`Ticket`] prevents that.
+    /// Opens the route to a child that has none. Returns false while a [`Ticket`] prevents that, or while
+    /// casts to the child are `owed`.
     pub(crate) fn open(
         &self,
         id: &ChildId,
         (child, kind): (TypeId, u32),
         sequence: u64,
         mailbox: &Arc<Mailbox>,
+        owed: &OwedCasts,
     ) -> bool {
         let (hash, shard) = self.shard(id);
         let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
-        if Arc::strong_count(&shard.tickets) > 1 {
+        // In this order, because a sender drops its ticket once its cast is owed.
+        if has_tickets(&shard.tickets) || owed.has_casts_to(id) {
             return false;
         }
 
@@ -136,32 +140,35 @@ impl Routes {
         }
     }
 
-    /// Puts another node's message into the mailbox of the instance `sequence`, and returns the waker to wake. `None` if
-    /// no route to that instance is open, or its mailbox is full.
-    pub(crate) fn deliver(
+    /// Puts another node's message into the mailbox of the instance `sequence`, with `push`. `None` if no route to
+    /// that instance is open.
+    pub(crate) fn deliver<T>(
         &self,
         id: &ChildId,
         sequence: u64,
         now: Time,
-        envelope: Envelope,
-        capacity: usize,
         accepts_kind: impl FnOnce(u32) -> bool,
-    ) -> Option<Option<Waker>> {
+        push: impl FnOnce(&Mailbox) -> T,
+    ) -> Option<T> {
         let (hash, shard) = self.shard(id);
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         let route = routes.find(hash, |route| route.id == *id)?;
         let is_usable = route.sequence == sequence && now < self.usable_until() && accepts_kind(route.kind);
-        if !is_usable {
-            return None;
-        }
-
-        route.mailbox.push(envelope, capacity).ok()
+        is_usable.then(|| push(&route.mailbox))
     }
 
     fn shard(&self, id: &ChildId) -> (u64, &Shard) {
         let (hash, shard) = hash_and_shard(id, self.seed);
         (hash, &self.shards[shard])
     }
+}
+
+/// Whether a ticket of this counter exists.
+fn has_tickets(tickets: &Arc<()>) -> bool {
+    let any = Arc::strong_count(tickets) > 1;
+    // Pairs with the drop of the last ticket.
+    fence(Ordering::Acquire);
+    any
 }
 
 /// A child's hash, and the index of its shard.

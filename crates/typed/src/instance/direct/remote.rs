@@ -3,22 +3,27 @@
 //! The core's [`Shortcut`] decides, and `session/shortcuts.rs` is the receiving end. The driver opens a route after the
 //! core has sent a call to a child's remote copy, and closes the route when the child's registry entry changes.
 
-use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use bytes::Bytes;
 use hashbrown::HashTable;
+use hashbrown::hash_table::Entry;
 use litemap::LiteMap;
+use process_hub_core::__private::host::credit::Credit;
 use process_hub_core::__private::shortcut::{Outgoing, RemoteCopy, Shortcut};
-use process_hub_core::driver::{CallKey, ChildEvent, Input, Reply, SendOptions};
+use process_hub_core::Time;
+use process_hub_core::driver::{CallKey, ChildEvent, Input, Packet, Reply, SendOptions};
 use process_hub_core::id::{ChildId, HubId, Kind, Member};
 use process_hub_core::request::Target;
 use tokio::sync::oneshot;
 
-use crate::instance::direct::{SHARDS, Ticket, hash_and_shard};
+use crate::instance::current::CurrentInstance;
+use crate::instance::direct::{SHARDS, Ticket, has_tickets, hash_and_shard};
 use crate::links::LinkId;
 use crate::links::outbox::{Offered, Outbox};
 use crate::runtime::AnyRuntime;
+use crate::shared::error::CallError;
 use crate::shared::{HubShared, Report};
 
 /// A hub's shortcuts, and its routes to children on other nodes. Only the driver changes them.
@@ -47,6 +52,21 @@ struct Route {
     kind: Kind,
     copy: RemoteCopy,
     shortcut: Arc<SharedShortcut>,
+    credit: Mutex<Credit>,
+}
+
+/// The local caller of a message in a shortcut.
+#[derive(Debug)]
+pub(crate) struct RemoteCaller {
+    pub(crate) answer: oneshot::Sender<Result<Reply, CallError>>,
+    /// The instance whose callback waits for room.
+    pub(crate) waiter: Option<CurrentInstance>,
+}
+
+impl Route {
+    fn credit(&self) -> MutexGuard<'_, Credit> {
+        self.credit.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// A shortcut, as the driver, callers, instances and the link's reader share it.
@@ -57,7 +77,7 @@ pub(crate) struct SharedShortcut {
     pub(crate) outbox: Arc<Outbox>,
     /// Whether the last call found no other call open.
     was_only_call: AtomicBool,
-    state: Mutex<Shortcut<oneshot::Sender<Reply>>>,
+    state: Mutex<Shortcut<RemoteCaller>>,
 }
 
 impl Remote {
@@ -114,7 +134,11 @@ impl Remote {
         let (hash, shard) = self.shard(&id);
         let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
         let entry = routes.entry(hash, |route| route.id == id, |route| self.shard(&route.id).0);
-        entry.insert(Route { id, kind, copy, shortcut });
+        let credit = match &entry {
+            Entry::Occupied(former) if former.get().copy == copy => *former.get().credit(),
+            _ => Credit::default(),
+        };
+        entry.insert(Route { id, kind, copy, shortcut, credit: Mutex::new(credit) });
     }
 
     pub(crate) fn close_route(&self, id: &ChildId) {
@@ -129,18 +153,16 @@ impl Remote {
         }
     }
 
+    fn with_route<T>(&self, id: &ChildId, act: impl FnOnce(&Route) -> T) -> Option<T> {
+        let (hash, shard) = self.shard(id);
+        let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
+        routes.find(hash, |route| route.id == *id).map(act)
+    }
+
     fn shard(&self, id: &ChildId) -> (u64, &Shard) {
         let (hash, shard) = hash_and_shard(id, self.seed);
         (hash, &self.shards[shard])
     }
-}
-
-/// Whether a ticket of this counter exists.
-fn has_tickets(tickets: &Arc<()>) -> bool {
-    let any = Arc::strong_count(tickets) > 1;
-    // Pairs with the driver's drop of the last ticket.
-    fence(Ordering::Acquire);
-    any
 }
 
 impl SharedShortcut {
@@ -149,9 +171,16 @@ impl SharedShortcut {
         Self { link, peer, outbox, was_only_call: AtomicBool::new(true), state }
     }
 
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Shortcut<oneshot::Sender<Reply>>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Shortcut<RemoteCaller>> {
         // Poisoning can be ignored: no code that can panic runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sends the confirmation of a cast.
+    pub(crate) fn confirm(&self, now: Time, confirmation: Packet, runtime: &AnyRuntime) {
+        // After a refusal, the sender's inquiry asks for the confirmation again.
+        let offered = self.outbox.offer(now, confirmation);
+        self.flush(runtime, offered == Offered::Due);
     }
 
     /// Wakes the link's writer: at once, or when the other ready tasks have queued their messages too. The present task
@@ -166,14 +195,32 @@ impl SharedShortcut {
 }
 
 impl HubShared {
-    /// Sends a call through a shortcut, and returns the receiver of its reply. `None` if the call needs the driver,
+    /// Takes the credit for a cast of this size to a remote child of this kind, if there is any.
+    pub(crate) fn spend_credit(&self, id: &ChildId, kind: &Kind, bytes: usize) -> bool {
+        let spend = |route: &Route| {
+            let now = self.node.runtime.now();
+            let is_usable = route.kind == *kind && now < self.routes.usable_until();
+            is_usable && route.credit().spend(now, bytes) && !route.shortcut.lock().is_closed()
+        };
+        self.remote.with_route(id, spend).unwrap_or(false)
+    }
+
+    /// Records that a cast has left this much room in a remote child's mailbox.
+    pub(crate) fn renew_credit(&self, now: Time, id: &ChildId, room: u32) {
+        // The room does not account for casts that are still on their way.
+        if !self.owed.has_casts_to(id) {
+            self.remote.with_route(id, |route| route.credit().renew(now, room));
+        }
+    }
+
+    /// Sends a message through a shortcut, and returns the receiver of its reply. `None` if the message needs the driver,
     /// or if the child is not of the expected kind.
     pub(crate) fn call_remote(
         &self,
         to: &Target,
         payload: &Bytes,
         options: &SendOptions,
-    ) -> Option<oneshot::Receiver<Reply>> {
+    ) -> Option<oneshot::Receiver<Result<Reply, CallError>>> {
         let (hash, shard) = self.remote.shard(to.id());
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         let Route { kind, copy, shortcut, .. } = routes.find(hash, |route| route.id == *to.id())?;
@@ -186,9 +233,10 @@ impl HubShared {
 
         let call = Outgoing { to, payload, options };
         let (answer, reply) = oneshot::channel();
+        let caller = RemoteCaller { answer, waiter: CurrentInstance::get().filter(|_| options.waits_for_room) };
         let mut state = shortcut.lock();
         let mut offered = Offered::Refused;
-        let sent = state.call(now, *copy, call, answer, |packet| {
+        let sent = state.call(now, *copy, call, caller, |packet| {
             offered = shortcut.outbox.offer(now, packet);
             offered != Offered::Refused
         });

@@ -15,7 +15,7 @@ async fn open_route_to_frozen_child_is_caught() {
 #[test]
 fn routes_respect_queued_messages_and_the_lease() {
     let routes = Routes::new(7);
-    let open = || routes.open(&id("c"), (TypeId::of::<Counter>(), 0), 1, &Arc::default());
+    let open = || routes.open(&id("c"), (TypeId::of::<Counter>(), 0), 1, &Arc::default(), &Default::default());
     let send = |now| routes.send::<Counter, _>(&id("c"), Time(now), Ask::Get, |_, _, _| ());
     routes.serve_until(Time(10));
 

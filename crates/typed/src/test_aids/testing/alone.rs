@@ -48,6 +48,7 @@ impl DriverlessHub {
             lease_end: Default::default(),
             change_round: Default::default(),
             remote: crate::instance::direct::remote::Remote::new(7),
+            owed: Default::default(),
             watchdog: Default::default(),
             unapplied_endings: Arc::default(),
             allows_direct: true,
