@@ -38,8 +38,8 @@ const HEALTHY_LATENCY: Duration = Duration::from_millis(50);
 /// A run that never ends has no report, so the case is printed after this much real time. A run fails if its clock
 /// stands still for as long.
 const SLOW_RUN: Duration = Duration::from_secs(30);
-const STANDSTILL_CAUSES: &str = "look for a `spawn_blocking` that does not end, a blocking call on a socket, a lock or a \
-    channel, or a loop that does not await";
+const STANDSTILL_CAUSES: &str = "look for a `spawn_blocking` that does not end, `thread::sleep`, a blocking call on a socket, \
+    a lock or a channel, or a loop that does not await";
 
 pub(crate) type Scenario = Arc<dyn Fn(Arc<Cluster>) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
 
@@ -128,7 +128,7 @@ impl Runner {
         });
 
         let name_case = || {
-            let hint = "if it never ends, look for a wait without a limit";
+            let hint = "if it never ends, look for a wait without a limit, or a blocked thread";
             print(format_args!("a run has lasted {SLOW_RUN:?} of real time; {hint}. To repeat it: SIM_CASE={case}"));
         };
         let watchdog = Watchdog { interrupt: &interrupt, limit, slow_after: SLOW_RUN };

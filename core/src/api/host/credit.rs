@@ -33,13 +33,16 @@ impl Credit {
     /// Records that a cast has entered the mailbox behind all casts on credit, and has left this much room.
     pub fn renew(&mut self, now: Time, room: u32) {
         let entered = self.spent + 1;
-        let handled = if now < self.expires_at {
-            room.saturating_add(entered).saturating_sub(self.room)
+        let handled = room.saturating_add(entered).saturating_sub(self.room);
+        // Several senders get their confirmations together, and only the first shows the progress.
+        let unspent = self.granted - self.spent;
+
+        let earned = if now < self.expires_at {
+            handled.saturating_mul(GROWTH).max(unspent)
         } else {
             0
         };
-
-        let granted = handled.saturating_mul(GROWTH).min(room).min(MAX_CASTS);
+        let granted = earned.min(room).min(MAX_CASTS);
         *self = Self { room, expires_at: now + LIFETIME, spent: 0, granted, bytes_left: limits::CHUNK };
     }
 
@@ -72,6 +75,16 @@ mod tests {
         assert_eq!(rounds, [0, 4, 20, 84, 340, 500, 500]);
         assert_eq!(round(&mut credit, Time::ZERO, 100_000, 1), MAX_CASTS as usize);
         assert_eq!(round(&mut credit, Time::ZERO, 100_000, limits::CHUNK / 3), 3);
+    }
+
+    #[test]
+    fn a_second_senders_confirmation_keeps_the_credit() {
+        let mut credit = Credit::default();
+        let rounds = [(); 4].map(|()| {
+            credit.renew(Time::ZERO, 500);
+            round(&mut credit, Time::ZERO, 500, 1)
+        });
+        assert_eq!(rounds, [4, 20, 84, 340]);
     }
 
     #[test]

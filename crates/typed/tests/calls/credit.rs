@@ -134,6 +134,21 @@ async fn a_burst_needs_few_round_trips_and_a_call_follows_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn senders_on_one_node_share_the_credit() {
+    let rig = Rig::plain().await;
+    let send = async || {
+        let tally = rig.tally(1);
+        for _ in 0..5_000 {
+            tally.cast(Do::Get).await.unwrap();
+        }
+    };
+
+    let began = Instant::now();
+    tokio::join!(send(), send(), send());
+    assert!(began.elapsed() < 300 * DELAY, "{:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_handle_with_backpressure_awaits_each_confirmation() {
     let rig = Rig::plain().await;
     let tally = ChildRef::with_backpressure(rig.tally(1));
