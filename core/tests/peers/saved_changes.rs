@@ -165,8 +165,11 @@ fn a_save_of_several_changes_counts_only_whole() {
     assert_eq!(restored(&saved.file[..saved.file.len() - LARGE]).children(), before);
 }
 
-/// A list of two parts and three changes, with the file's length and the children after each save.
-fn history() -> (Vec<u8>, Vec<(usize, BTreeMap<ChildId, Metadata>)>) {
+/// The file's length and the children after a save.
+type Save = (usize, BTreeMap<ChildId, Metadata>);
+
+/// A list of two parts and three changes, with each of its saves.
+fn history() -> (Vec<u8>, Vec<Save>) {
     let mut saved = Saved::new(7, Vec::new());
     let acts: [fn(&mut Saved); 4] = [
         |saved| saved.start(0..5, LARGE),
