@@ -69,7 +69,7 @@ pub(super) fn join(hub: &Hub, child: ChildId, stored: Option<(Topic, ReadPositio
 
     let follower: Box<dyn Follower> = match &key.1 {
         Some(topic) => Box::new(StoredFollower::new(topic.clone())),
-        None => Box::new(InstanceFollower::new()),
+        None => Box::new(InstanceFollower::default()),
     };
     let ring = new_ring(hub);
     let reader = ring.reader();

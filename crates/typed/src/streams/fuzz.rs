@@ -33,7 +33,7 @@ pub fn fuzz_datagrams(bytes: &[u8]) -> usize {
 
     publish(&arrivals);
     follow(StoredFollower::new(Topic::Instance(STREAM_EPOCH)), STREAM_EPOCH, &arrivals);
-    follow(InstanceFollower::new(), Position::start_of(&pid(0)).epoch, &arrivals);
+    follow(InstanceFollower::default(), Position::start_of(&pid(0)).epoch, &arrivals);
     send_reply(&arrivals);
     receive_reply(&arrivals);
     arrivals.len()

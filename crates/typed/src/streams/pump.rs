@@ -32,6 +32,10 @@ pub(super) enum Mail {
     /// This child may have another instance now. Without a child, the members have changed, and any child may.
     RegistryChanged(Option<ChildId>),
     Open(Box<OpenFeed>),
+    /// A caller waits for a feed to begin.
+    Hurry {
+        port: u64,
+    },
     /// The last reader of a feed has gone.
     Unread {
         port: u64,
@@ -207,6 +211,7 @@ impl Pump {
                 self.feeds.registry_changed(now, child.as_ref());
             }
             Mail::Open(feed) => self.feeds.insert(now, feed),
+            Mail::Hurry { port } => self.feeds.step(now, port, FeedInput::Follower(Input::Hurry)),
             Mail::Unread { port } => self.feeds.close_if_unread(port),
             Mail::Checked { port, stored } => self.feeds.step(now, port, FeedInput::Follower(Input::Checked(stored))),
             Mail::Connect { port, id, reader, value } => {

@@ -290,6 +290,13 @@ impl Reader {
         lock(&self.ring.state).has_begun
     }
 
+    /// Makes the ring begin even if its child has no instance.
+    pub(super) fn hurry(&self) {
+        if !self.has_begun() {
+            self.ring.pump.send(Mail::Hurry { port: self.ring.port });
+        }
+    }
+
     /// Makes this reader a subscriber that the child knows, until the reader is dropped.
     pub(super) fn connect(&self, id: SubscriberId, value: Bytes) {
         let queue = PrivateQueue {

@@ -106,6 +106,7 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
         let (kind, child) = stored.as_ref().map_or((None, route), |(kind, id, _)| (Some(*kind), *id));
         let topic = kind.map(|kind| Topic::Stored { kind: kind.into(), id: child.clone() });
         let reader = feeds::join(hub, route.clone(), topic.zip(stored.map(|(.., check)| check)));
+        reader.hurry();
         let has_begun = Layer::of(hub).within(timeout, poll_fn(|cx| reader.poll_begun(cx))).await;
         if !has_begun.ok_or_else(|| Refusal::Timeout(child.clone()))? || !hub.is_alive() {
             return Err(Closed.into());

@@ -103,7 +103,7 @@ fn the_first_events_arrive_even_if_the_store_reports_them_before_their_node() {
 
 #[test]
 fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
-    let follower = &mut InstanceFollower::new();
+    let follower = &mut InstanceFollower::default();
     let start = Position::start_of(&pid(1));
     step(follower, 0, Input::Located(Some(pid(1))));
     assert_eq!(step(follower, 1, batch(start, 2)), [Output::Gap, Output::Events(start, events(2))]);
@@ -118,8 +118,23 @@ fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
 }
 
 #[test]
+fn only_a_waiting_caller_makes_a_subscription_begin_before_its_child() {
+    let start = Position::start_of(&pid(1));
+    for (input, early) in [(Input::Tick, vec![]), (Input::Hurry, vec![Output::Gap])] {
+        let follower = &mut InstanceFollower::default();
+        assert_eq!(step(follower, 0, Input::Awaited), []);
+        assert_eq!(step(follower, 1, input), early);
+
+        step(follower, 2, Input::Located(Some(pid(1))));
+        assert_eq!(step(follower, 3, batch(start, 0)), [Output::Gap]);
+        assert_eq!(step(follower, 4, Input::Hurry), []);
+        assert_eq!(step(follower, 5, Input::Awaited), [], "a late caller must not turn a move into a gap");
+    }
+}
+
+#[test]
 fn a_slow_answer_to_the_first_fetch_causes_no_second_gap() {
-    let follower = &mut InstanceFollower::new();
+    let follower = &mut InstanceFollower::default();
     let start = Position::start_of(&pid(1));
     step(follower, 0, Input::Located(Some(pid(1))));
     step(follower, 2_000, Input::Tick);

@@ -120,6 +120,21 @@ async fn each_event_arrives_once_while_both_children_move_or_fail_to() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_child_that_subscribes_just_before_its_publisher_starts_gets_one_gap() {
+    let node = node(&Network::slow(Duration::from_millis(5)), "n1", &[]).await;
+    let [config, _] = swaps();
+    let hub = node.hub(config).child::<Ticker>().child::<Listener>().start().await.unwrap();
+
+    hub.get_or_start::<Listener>("l", Listener::default()).await.unwrap();
+    sleep(Duration::from_millis(200)).await;
+    let ticker = hub.get_or_start::<Ticker>("t", None).await.unwrap();
+    sleep(Duration::from_millis(200)).await;
+    ticker.call(2).await.unwrap();
+
+    assert_eq!(seen(&vec![(node, hub)]).await, [0, 1, 2]);
+}
+
 /// In Orleans, a consumer that resumed an idle stream got the last event twice (dotnet/orleans#7686).
 #[tokio::test(start_paused = true)]
 async fn an_idle_subscription_resumes_after_its_last_event() {

@@ -39,8 +39,18 @@ pub(in crate::streams) struct InstanceFollower {
     former_sources: Vec<(Position, Time)>,
     /// When the wait began after which the follower reports that the child has no instance.
     absent_since: Option<Time>,
-    /// Whether a caller waits for the subscription to begin. The child's absence is then reported at once.
-    is_beginning: bool,
+    beginning: Beginning,
+}
+
+/// How the first gap, with which the subscriptions begin, is to come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Beginning {
+    /// A child that is about to start gets its time, so that the subscribers need no second gap.
+    #[default]
+    Patient,
+    /// A caller waits, so the child's absence is reported at once.
+    Hurried,
+    Done,
 }
 
 /// The instance from which the follower fetches.
@@ -77,10 +87,6 @@ impl Source {
 }
 
 impl InstanceFollower {
-    pub(in crate::streams) fn new() -> Self {
-        Self { is_beginning: true, ..Self::default() }
-    }
-
     /// A follower that continues where another has stopped, even if that instance has ended since.
     pub(in crate::streams) fn resume(cursor: Option<Cursor>) -> Self {
         Self {
@@ -98,7 +104,7 @@ impl InstanceFollower {
         self.former_sources.retain(|(_, at)| now.since(*at) < MAX_TRANSIT_TIME);
         self.former_sources
             .extend(std::mem::replace(&mut self.cursor, cursor).map(|(_, position)| (position, now)));
-        self.is_beginning = false;
+        self.beginning = Beginning::Done;
     }
 
     /// Every call without an instance counts as an absence, even if the last one was reported: an instance may have
@@ -203,7 +209,7 @@ impl InstanceFollower {
     /// When to report that the child has no instance.
     fn absent_at(&self) -> Option<Time> {
         let wait = match self.source.as_ref().filter(|source| !source.is_exhausted) {
-            _ if self.is_beginning => Duration::ZERO,
+            _ if self.beginning == Beginning::Hurried => Duration::ZERO,
             _ if self.is_awaited && self.has_last_events() => WAITING_STATE_TIMEOUT,
             _ if self.is_awaited => SUCCESSOR_TIMEOUT,
             Some(source) if source.has_answered => 2 * LINGER,
@@ -231,7 +237,8 @@ impl Follower for InstanceFollower {
                     source.fetch_at = now;
                 }
             }
-            Input::Checked(_) | Input::Tick => {}
+            Input::Hurry if self.beginning == Beginning::Patient => self.beginning = Beginning::Hurried,
+            Input::Hurry | Input::Checked(_) | Input::Tick => {}
         }
 
         while self.may_leave(now)

@@ -33,6 +33,8 @@ pub(super) enum Input {
     Checked(Option<Position>),
     /// The last fetch is lost.
     Refetch,
+    /// A caller waits for its subscription to begin.
+    Hurry,
     Tick,
 }
 
