@@ -21,9 +21,9 @@ use crate::{Result, report};
 const CALLERS: usize = 256;
 const CALLS: usize = 1_000 * CALLERS;
 
-/// Parts of the type names of the driver's, the writers' and the readers' futures. The first match counts. Earlier
-/// commits spawn the driver itself.
-const TASKS: [&[&str]; 3] = [&["Movable::", "Driver::run"], &["Writer::run"], &["::session::"]];
+/// Parts of the type names of the driver's, the writers' and the readers' futures. The first match counts. The
+/// previous release has its readers in `session`.
+const TASKS: [&[&str]; 3] = [&["Movable::"], &["Writer::run"], &["::serve_inbound<", "::dial::dial", "::session::"]];
 /// The processor time of each of [`TASKS`] in this process, in nanoseconds.
 static USED: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
