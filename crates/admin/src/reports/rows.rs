@@ -31,8 +31,9 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
             "it joins by itself if it stays up; the logs of its earlier runs may show why they ended"
         }
         NotReady::UndecodableStates | NotReady::CannotStart => {
-            "keep the other nodes running, and mend the cause of the failed moves or this node's release; the node \
-             tries again by itself; to lose the kind's states instead, add the label `accept-loss:KIND` to this node"
+            "keep the other nodes running, and mend the cause of the failed moves or this node's release; the log and \
+             `doctor` name the kind and its error; the node tries again by itself; to lose the kind's states instead, \
+             add the label `accept-loss:KIND` to this node"
         }
         NotReady::CannotServe => {
             "keep the other nodes running, and mend the cause of the error in `begin_serving`; the node tries again by \

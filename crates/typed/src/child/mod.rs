@@ -257,7 +257,8 @@ pub trait Child: Sized + Send + 'static {
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = Result<(), ChildError>> + Send {
         let _ = (state, ctx);
-        async { Err(ChildError::new(format!("kind `{}` does not implement `accept_handover`", Self::KIND))) }
+        let remedy = "give it the option `handover`, or that callback";
+        async move { Err(ChildError::new(format!("kind `{}` has no `accept_handover`: {remedy}", Self::KIND))) }
     }
 
     /// Merges the state of a duplicate instance, from its [`Child::prepare_handover`], after a partition has healed.

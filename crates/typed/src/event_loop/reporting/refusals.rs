@@ -59,8 +59,8 @@ pub(crate) fn report(core: &process_hub_core::Hub, hub: &Hub) {
         let message =
             format!("no instance of {id} serves, and its state waits here: {reason}; states that wait: {count}");
         let remedy = format!(
-            "keep this node running, and mend the cause of the error; to start the child without its state, run \
-             `process-hub drop-state {id}` against this node"
+            "keep this node running, and mend the cause of the error; only if the child stays down and may lose its \
+             state, run `process-hub drop-state {id}` against this node"
         );
         // Finding `state_waits` (warning): while a child's state
         //   [waits on this node](../children/failed-moves.md#a-state-that-waits) for an instance that can begin to serve

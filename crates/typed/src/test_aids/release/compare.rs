@@ -87,7 +87,8 @@ impl Comparison {
                 let written = named(written);
                 let read = named(read);
                 let text = format!(
-                    "{writer} writes {written}, and {reader} reads {read}: keep the type, and add a field or variant"
+                    "{writer} writes {written}, and {reader} reads {read}: keep the type, and add a field or variant; \
+                     or convert the old values, and confirm that with `retired` and `one_way`"
                 );
                 self.report(Fault::Changed, place, text);
             }
