@@ -160,6 +160,10 @@ fn a_crash(
         agreed_placements(&survivors, CHILD_COUNT)
     })?;
 
+    // Until they forget n4, the survivors may be the side that is cut off, and so their last leave would count as a loss.
+    let forget = json!({"node": "n4"});
+    let _: serde_json::Value = survivors[0].client.post("/v1/hubs/demo/forget", &forget, WAIT_LIMIT)?;
+
     let mut kept = 0;
     let mut restarted = 0;
     let mut right = true;

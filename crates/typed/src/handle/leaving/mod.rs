@@ -135,7 +135,8 @@ pub enum SignalLeaveError {
     /// The number of children that have not moved whole. [`NodeHandle::leave_account`] has all losses.
     #[error(
         "{0} children have ended with this node, or lost their states or casts: other nodes of the hub restart the \
-         children they know; start the rest yourself"
+         children they know; start the rest yourself; before you stop a hub's last nodes, `forget` any member that \
+         has crashed"
     )]
     ChildrenEnded(u64),
     /// All children have moved, but this many of their callbacks were killed.
