@@ -114,7 +114,10 @@ pub(crate) fn passes_probe(node: &Node) -> bool {
     until("the probe has a verdict", || {
         let (status, answer) = node.get("/v1/ready");
         let is_refusal = |code| answer.to_string().contains(code);
-        let is_final = status == 200 || is_refusal("undecodable_states") || is_refusal("cannot_start");
+        let is_final = status == 200
+            || ["undecodable_states", "cannot_start", "cannot_serve"]
+                .into_iter()
+                .any(is_refusal);
         when(is_final, answer).map(|_| status == 200)
     })
 }
