@@ -22,7 +22,8 @@ struct Connection {
     received: Position,
     /// The published event that the last received one follows.
     follows: u64,
-    /// Whether the feed has had a gap since the connection's last fetch. A new arrival then needs no gap of its own.
+    /// Whether the feed has had a gap since the connection's last fetch and its last event. A new arrival then needs no
+    /// gap of its own.
     is_covered: bool,
 }
 
@@ -31,6 +32,8 @@ enum Held {
     Arrival,
     Gap,
     Event(Bytes),
+    /// An event for which a gap of the feed stands.
+    Skipped,
 }
 
 #[derive(Debug, Default)]
@@ -166,9 +169,19 @@ impl Connections {
         }
     }
 
-    pub(super) fn note_gap(&mut self) {
+    /// Notes that the feed goes on at `position` after a gap.
+    pub(super) fn note_gap(&mut self, position: Option<Position>) {
         for connection in self.open.values_mut() {
             connection.is_covered = true;
+        }
+
+        // The feed may have followed this instance before, and the logs of that time may repeat events.
+        if let Some(position) = position.filter(|_| !self.has_claimed) {
+            for (_, (_, _, held)) in self.held.range_mut(..=(position.number, u64::MAX)) {
+                if let Held::Event(_) = held {
+                    *held = Held::Skipped;
+                }
+            }
         }
     }
 
@@ -189,8 +202,10 @@ impl Connections {
             match held {
                 Held::Arrival if is_first => entries.push(Entry::Admission(reader, Admission::Arrived)),
                 Held::Arrival if connection.is_covered => {}
+                Held::Skipped => {}
                 Held::Arrival | Held::Gap => entries.push(Entry::Private(reader, Chunk::default())),
                 Held::Event(event) => {
+                    connection.is_covered = false;
                     let chunk = Chunk::new(Position { number: follows, ..position }, vec![event]);
                     entries.push(Entry::Private(reader, Chunk { is_private: true, ..chunk }));
                 }

@@ -177,7 +177,7 @@ impl Feed {
     /// Adds all that lies before the event after `position`: perhaps a gap, and the held events on both sides of it.
     fn reach(&mut self, position: Option<Position>, has_gap: bool, entries: &mut Vec<Entry>) {
         if has_gap {
-            self.connections.note_gap();
+            self.connections.note_gap(position);
             if let Some(position) = position
                 && let Some(number) = position.number.checked_sub(1)
             {

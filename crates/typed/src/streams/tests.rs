@@ -6,6 +6,7 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 
+use super::feed::{Feed, FeedInput, FeedOutput};
 use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
 use super::fuzz::{STREAM_EPOCH, fuzz_datagrams};
 use super::logs::{CAPACITY, Logs, RETENTION};
@@ -115,6 +116,36 @@ fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
     step(follower, 2_001, Input::Located(Some(pid(1))));
     step(follower, 4_000, Input::Tick);
     assert_eq!(step(follower, 4_001, batch(start, 2)), [Output::Gap]);
+}
+
+#[test]
+fn a_return_to_an_instance_repeats_no_event_for_one_subscriber() {
+    let mut feed = Feed::new(0, Box::new(InstanceFollower::default()));
+    let mut output = FeedOutput::default();
+    let mut feed_with = |seconds: u64, input| feed.step(Time::from_millis(seconds * 1_000), input, &mut output);
+    let id = SubscriberId(0);
+    let welcome = |instance: Position, arrival: u64| {
+        let batch = Batch { before: at(arrival, 0), events: vec![join_private(0, b"e")], ..Batch::default() };
+        FeedInput::Private { epoch: instance.epoch, id, batch }
+    };
+
+    feed_with(0, FeedInput::Connect { id, reader: 0, value: Bytes::new() });
+    for (seconds, sequence, former_arrival, arrival) in [(0, 1, None, 10), (3, 2, None, 20), (6, 1, Some(10), 30)] {
+        let start = Position::start_of(&pid(sequence));
+        feed_with(seconds, FeedInput::Follower(Input::Located(Some(pid(sequence)))));
+        feed_with(seconds + 2, FeedInput::Follower(Input::Tick));
+        if let Some(former) = former_arrival {
+            feed_with(seconds + 2, welcome(start, former));
+        }
+        feed_with(seconds + 2, FeedInput::Follower(batch(start, 0)));
+        feed_with(seconds + 2, welcome(start, arrival));
+    }
+
+    let sizes = output.entries.iter().filter_map(|entry| match entry {
+        Entry::Shared(chunk) | Entry::Private(_, chunk) => Some(chunk.events.len()),
+        Entry::Admission(..) => None,
+    });
+    assert_eq!(Vec::from_iter(sizes), [0, 1, 0, 1, 0, 1], "each arrival brings one gap and one event");
 }
 
 #[test]
