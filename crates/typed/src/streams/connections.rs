@@ -32,7 +32,7 @@ enum Held {
     Arrival,
     Gap,
     Event(Bytes),
-    /// An event for which a gap of the feed stands.
+    /// A gap of the feed stands for this entry.
     Skipped,
 }
 
@@ -169,18 +169,17 @@ impl Connections {
         }
     }
 
-    /// Notes that the feed goes on at `position` after a gap.
+    /// Notes that the feed goes on at `position` after a gap. That gap stands for the held events up to there: they follow
+    /// published events that are lost, or the feed has had them when it last followed this instance.
     pub(super) fn note_gap(&mut self, position: Option<Position>) {
         for connection in self.open.values_mut() {
             connection.is_covered = true;
         }
 
-        // The feed may have followed this instance before, and the logs of that time may repeat events.
-        if let Some(position) = position.filter(|_| !self.has_claimed) {
-            for (_, (_, _, held)) in self.held.range_mut(..=(position.number, u64::MAX)) {
-                if let Held::Event(_) = held {
-                    *held = Held::Skipped;
-                }
+        let Some(position) = position else { return };
+        for (_, (_, _, held)) in self.held.range_mut(..=(position.number, u64::MAX)) {
+            if let Held::Event(_) | Held::Gap = held {
+                *held = Held::Skipped;
             }
         }
     }

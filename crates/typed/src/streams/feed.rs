@@ -174,15 +174,10 @@ impl Feed {
         Input::Tick
     }
 
-    /// Adds all that lies before the event after `position`: perhaps a gap, and the held events on both sides of it.
+    /// Adds all that lies before the event after `position`: a gap, or the held events.
     fn reach(&mut self, position: Option<Position>, has_gap: bool, entries: &mut Vec<Entry>) {
         if has_gap {
             self.connections.note_gap(position);
-            if let Some(position) = position
-                && let Some(number) = position.number.checked_sub(1)
-            {
-                self.connections.release(Position { number, ..position }, entries);
-            }
             entries.push(Entry::Shared(Chunk::default()));
         }
 
