@@ -382,10 +382,14 @@ impl Backlog {
 
     pub(super) fn flush_ended(&mut self, from: &Member) {
         self.awaited_flushes -= 1;
+        self.end_recall_from(from);
+    }
+
+    fn end_recall_from(&mut self, member: &Member) {
         if self
             .detour
             .as_ref()
-            .is_some_and(|detour| detour.is_recalled && detour.receiver == *from)
+            .is_some_and(|detour| detour.is_recalled && detour.receiver == *member)
         {
             self.end_detour();
         }
@@ -397,6 +401,8 @@ impl Backlog {
 
     /// Another node has asked for a flush, which [`Backlog::casts_settled`] ends.
     pub(super) fn flush_arrived(&mut self, call: CallKey) {
+        // After their parcels have crossed, two nodes recall casts from each other. Neither would ever answer.
+        self.end_recall_from(&call.caller);
         self.owed_flushes.push(call);
     }
 }
@@ -497,6 +503,22 @@ mod tests {
         backlog.flush_ended(&leaver);
         let order = Vec::from_iter(core::iter::from_fn(|| backlog.pop_oldest()).map(|cast| cast.payload));
         assert_eq!(order, ["a", "b", "c", "d"]);
+    }
+
+    #[test]
+    fn nodes_whose_parcels_have_crossed_do_not_wait_for_each_other() {
+        let other = member("n2");
+        let mut backlog = Backlog::default();
+        backlog.parcel_sent(&other);
+        backlog.parcel_arrived(&other, Vec::from([cast("a")]), None);
+        backlog.parcel_confirmed();
+
+        assert_eq!(backlog.redirect(&member("n3")), Some(other.clone()));
+        backlog.flush_requested();
+        assert!(!backlog.may_send_parcel(Time::ZERO));
+
+        backlog.flush_arrived(CallKey { caller: other, number: 1 });
+        assert!(backlog.may_send_parcel(Time::ZERO));
     }
 
     #[test]
