@@ -7,6 +7,7 @@ use crate::coordinator::Hub;
 use crate::hashing::Ring;
 use crate::id::{ChildId, Member, NodeId};
 use crate::membership::ViewChange;
+use crate::quorum::margin::Margin;
 use crate::registry::Key;
 use crate::site::supervision::suspects::Loss;
 use crate::step::Step;
@@ -123,7 +124,9 @@ impl Hub {
 
     /// Whether a start could end this node, and the hub could not go on without the node.
     pub(super) fn is_too_risky(&self, key: &Key) -> bool {
-        let is_needed = || self.margin().is_some_and(|margin| margin.spare() < 1);
+        // A quorum that needs every one of its nodes can never spare one, so a wait for that would not end.
+        let is_short = |margin: Margin| margin.spare() < 1 && !(margin.absent.is_empty() && margin.waiting.is_empty());
+        let is_needed = || self.margin().is_some_and(is_short);
         self.suspects.is_dangerous(key) && (self.site.view.members().len() < 2 || is_needed())
     }
 }
