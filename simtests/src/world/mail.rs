@@ -108,7 +108,10 @@ impl World {
                 self.hosts[host].children.await_room(sequence, is_half);
                 self.check_room(host, sequence);
             }
-            Effect::Dropped { id, count, .. } => {
+            Effect::Dropped { id, count, cause, .. } => {
+                if cause == DropCause::Link {
+                    self.note_message_may_fail();
+                }
                 self.count("casts_dropped");
                 self.record_mail(host, &id, Event::Dropped { count });
             }
