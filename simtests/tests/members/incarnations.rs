@@ -208,7 +208,7 @@ fn printed_struct<'a>(state: &'a str, name: &str) -> &'a str {
 }
 
 /// Invariant MEMORY in `simtests/README.md`: after 10,000 children have been started and stopped (100,000 with
-/// `SIM_LONG=1`), the two records of recent ends keep their limits. The rest of each hub's state is at most 1.2 times
+/// `SIM_LONG=1`), the two records of recent ends and the journal of changes keep their limits. The rest of each hub's state is at most 1.2 times
 /// as large as before.
 #[test]
 #[ignore = "long"]
@@ -233,13 +233,16 @@ fn churn_leaves_nothing_behind() {
     for (node, before) in c.up().iter().zip(before) {
         assert_eq!(c.declared(node), 100);
         let state = format!("{:?}", c.hub(node));
-        let [ends, reasons] = ["PastEnds {", "RecentReasons {"].map(|name| printed_struct(&state, name));
+        let [ends, reasons, journal] =
+            ["PastEnds {", "RecentReasons {", "Journal {"].map(|name| printed_struct(&state, name));
         assert_eq!(ends.matches(" End {").count(), 8_192, "{node}");
         // An end prints in less than 128 bytes, and a reason in 8.
         assert!(ends.len() <= 8_192 * 128, "{node}: {} bytes of ends", ends.len());
         assert!(reasons.len() <= 65_536 * 8, "{node}: {} bytes of reasons", reasons.len());
+        // The journal has 1,024 changes, and one more for each four children.
+        assert!(journal.matches(',').count() <= 1_024 + 200 / 4, "{node}: {} bytes of journal", journal.len());
 
-        let now = c.state_size(node) - ends.len() - reasons.len();
+        let now = c.state_size(node) - ends.len() - reasons.len() - journal.len();
         println!("{node}: {before} bytes, then {now}");
         assert!(now * 10 <= before * 12, "{node}: {before} bytes, then {now}");
     }
