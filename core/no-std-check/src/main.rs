@@ -151,6 +151,18 @@ impl Cluster {
                 self.running[at].push((pid.sequence, spec.id.clone()));
                 self.inputs.push_back((at, Input::Child { hub, sequence: pid.sequence, event: ChildEvent::Started }));
             }
+            Effect::TakeState { hub, sequence, attempt, .. } => {
+                let event = ChildEvent::State { attempt, state: Ok("row".into()), queued: Vec::new() };
+                self.inputs.push_back((at, Input::Child { hub, sequence, event }));
+            }
+            Effect::GiveState { hub, sequence, .. } => {
+                let event = ChildEvent::StateTaken { result: Ok(()) };
+                self.inputs.push_back((at, Input::Child { hub, sequence, event }));
+            }
+            Effect::BeginServing { hub, sequence, .. } => {
+                let event = ChildEvent::ServingBegun { result: Ok(()) };
+                self.inputs.push_back((at, Input::Child { hub, sequence, event }));
+            }
             Effect::Stop { hub, sequence, .. } => {
                 self.running[at].retain(|(running, _)| *running != sequence);
                 let event = ChildEvent::Exited { reason: ExitReason::Shutdown };
