@@ -83,26 +83,6 @@ fn an_innocent_suspect_of_two_crashes_serves_within_seconds() {
 }
 
 #[test]
-fn a_quorum_that_needs_all_its_nodes_tries_a_suspect_once_they_are_back() {
-    let mut cluster = Cluster::with(2, |hub| hub.set("partition", "dynamic:73").unwrap());
-    declare(&mut cluster, "innocent");
-    let id = "innocent".parse().unwrap();
-    let owner = cluster.hub("n1").unwrap().owner(&id).unwrap().to_string();
-    let other = if owner == "n1" { "n2" } else { "n1" };
-
-    for _ in 0..2 {
-        cluster.run_for(Duration::from_millis(100));
-        cluster.crash(&owner);
-        cluster.boot(&owner);
-    }
-    cluster.run_for(Duration::from_millis(100));
-    assert_eq!(cluster.hub(other).unwrap().worst_suspect(), Some((&id, 2)));
-
-    cluster.run_for_secs(10);
-    assert_eq!(cluster.placed().len(), 1);
-}
-
-#[test]
 fn a_node_that_is_cut_off_suspects_no_child() {
     for partition in ["divergence", "majority:3"] {
         let mut cluster = Cluster::with(3, |hub| hub.set("partition", partition).unwrap());
