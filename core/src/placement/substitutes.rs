@@ -32,8 +32,9 @@ impl Placement {
         }
 
         let key = Key::new(&spec.id);
+        let record = site.registry.record(&key);
         let mut skipped = owners.clone();
-        skipped.retain(|node| self.fitness(site, node, &key).is_skipped(subject.assigned));
+        skipped.retain(|node| self.fitness_for_record(site, node, &key, record).is_skipped(subject.assigned));
         if skipped.is_empty() || !self.substitutes(site, &key, subject, owners, claims).is_empty() {
             return skipped;
         }
@@ -136,9 +137,9 @@ impl Placement {
 
         site.config().distribution != Distribution::Guided
             && !site.move_settings(key).hands_over
-            && owners.iter().all(stands_in_for)
             && !claims.iter().any(is_elsewhere)
             && site.view.members().keys().any(|node| has_failed_on(&node))
+            && owners.iter().all(stands_in_for)
     }
 
     /// The distribution's choices, and then the nodes whose serving copies may stay. A custom distribution chooses as
