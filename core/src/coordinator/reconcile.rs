@@ -136,7 +136,7 @@ impl Hub {
         let act = act.filter(|act| !self.site.lingers_with(key, mine, act));
         if self.migrations.source(sequence).is_some() {
             self.migrations
-                .note_hold_up(sequence, || self.placement.hold_up(&self.site, key));
+                .note_hold_up(step.now, sequence, || self.placement.hold_up(&self.site, key));
             let next = self
                 .migrations
                 .advance_source(step, &self.site, &mut self.work, key, sequence, act);

@@ -24,6 +24,8 @@ const DEPOSITED: &str = "its former node has left, and no instance serves yet";
 /// The pause before the next try on this node. It doubles with each failure.
 const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(8);
+/// A child that its next node has refused normally serves on the old node again within this time.
+const RETURN_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Wait {
@@ -112,7 +114,7 @@ impl Migrations {
     }
 
     /// Lets a state wait if `hold_up` names a refusal, a slow callback or an absence that keeps the state from its next node.
-    pub(crate) fn note_hold_up(&mut self, sequence: u64, hold_up: impl FnOnce() -> Option<SmolStr>) {
+    pub(crate) fn note_hold_up(&mut self, now: Time, sequence: u64, hold_up: impl FnOnce() -> Option<SmolStr>) {
         let Some(source) = self.source(sequence) else { return };
         let has_no_timeout = source.stage == Stage::Kept || source.is_committed();
 
@@ -121,7 +123,7 @@ impl Migrations {
             && let Some(reason) = hold_up()
             && let Some(source) = self.source_mut(sequence)
         {
-            source.begin_wait(reason);
+            source.begin_wait(reason).shown_from = now + RETURN_TIME;
         }
     }
 

@@ -31,6 +31,21 @@ async fn a_release_that_stays_bad_disturbs_few_children() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_child_that_returns_at_once_is_not_reported_as_waiting() {
+    for swap in [hot(), cold()] {
+        let mut cluster = Cluster::new(swap.clone(), &["n1"], 20).await;
+        cluster.inject(fault(Accept, Fails).on("n2"));
+        cluster.join("n2").await;
+
+        for _ in 0..30 {
+            sleep(seconds(1)).await;
+            assert!(!cluster.has_finding("n1", "state_waits"), "{swap:?}");
+        }
+        assert!(cluster.has_finding("n2", "undecodable_states"), "{swap:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn children_without_handover_start_again_where_they_were() {
     for swap in
         [Migration::hot_swap().without_handover(), Migration::cold_swap().without_handover(), Migration::Autonomous]
