@@ -193,7 +193,10 @@ pub enum DropCause {
     Unsupported,
     /// Timers were pending in an instance that ended without a handover, or whose state was merged. A timer without a
     /// name follows no handover.
-    #[error("timers ended with their instance: use `set_timer` in place of `run_after`, handover, and a quorum")]
+    #[error(
+        "timers ended with their instance: unless the last node has stopped, use `set_timer` in place of `run_after`, \
+         handover, and a quorum"
+    )]
     Timer,
     /// Watches or subscriptions ended although their child goes on. Each counts as one message.
     #[error(
