@@ -70,8 +70,7 @@ class Unit(sandbox.Case):
             authority = ["--authority", str(self.dir / "authority"), "--new-authority"]
             run(os.environ["PROCESS_HUB"], "certificate", "--name", name, "--out", etc / name, *authority)
             (etc / name / "flags").write_text(
-                f"FLAGS=--listen {host.address}:7401 --join {join} --partition majority:3 "
-                f"--admin {host.address}:7501\n"
+                f"FLAGS=--listen {host.address}:7401 --join {join} --partition majority:3 --admin {host.address}:7501\n"
             )
         run("chown", "-R", f"{USER}:{USER}", etc)
 
