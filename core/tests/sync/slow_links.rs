@@ -23,14 +23,18 @@ fn declare(world: &mut World, at: &str, children: Vec<ChildSpec>) {
     world.request(at, Request::Start { hub: hub_id(), children, options });
 }
 
-/// Two nodes with 20 children. Then n2 declares 30 large ones, which take half a minute to reach n1.
 fn with_backlog() -> World {
     let mut world = World::new(&["n1", "n2"]);
+    add_backlog(&mut world);
+    world
+}
+
+/// Starts 20 children. Then n2 declares 30 large ones, which take half a minute to reach n1.
+fn add_backlog(world: &mut World) {
     world.start_ok("n1", 20);
     world.rates.insert(direction("n2", "n1"), 64 << 10);
     let large = |at| ChildSpec::new(id(format!("large{at}")), Kind::new("counter").unwrap(), vec![0; 60 << 10]);
-    declare(&mut world, "n2", (0..30).map(large).collect());
-    world
+    declare(world, "n2", (0..30).map(large).collect());
 }
 
 /// Runs until n1 drops a member or `most` milliseconds have passed, calling `meanwhile` every 100 ms. Returns the
@@ -130,4 +134,33 @@ fn endless_stream_delays_a_view_for_120_timeouts() {
         pass_without_marks(world, false);
     });
     assert_eq!(took.map(|took| took / 1_000), Some(24));
+}
+
+/// Three nodes. n2 cordons itself, and that news waits behind half a minute of backlog on its link to n1.
+fn with_backlog_between_others() -> World {
+    let mut world = World::new(&["n1", "n2", "n3"]);
+    add_backlog(&mut world);
+    world.request("n2", steer(Steer::Cordon));
+    world.hooks.clear();
+    world
+}
+
+#[test]
+fn member_stays_while_the_news_of_a_third_waits_behind_a_backlog() {
+    let mut world = with_backlog_between_others();
+    world.run_for(90_000);
+
+    assert_eq!(world.hooks_of(HookKind::PreNodeLeave), []);
+    assert!(world.hubs.values().all(Hub::is_settled));
+}
+
+#[test]
+fn member_goes_when_the_third_gives_it_up() {
+    let mut world = with_backlog_between_others();
+    world.run_for(2 * BARRIER);
+    world.held_links.insert(direction("n2", "n1"));
+    world.later.clear();
+    world.run_for(BARRIER + 1_000);
+
+    assert_ne!(world.hooks_on("n3", |event| event.kind() == HookKind::PreNodeLeave), []);
 }

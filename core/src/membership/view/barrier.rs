@@ -5,6 +5,9 @@
 //! its earlier messages: if no mark was among them, the member is late. Until the acknowledgement arrives, the member
 //! stays in the view as long as its link makes progress.
 //!
+//! The backlog may also lie between two other members. A member that answers the probe then lacks another member's news,
+//! such as its leave. Only that *announcer* can tell whether their link makes progress, so this node follows its verdict.
+//!
 //! Busy members notice a loss at very different times, and so mark the same view far apart. Dropping some would give
 //! each node another view, and more load. So a large hub stretches the timeout while most members answer slowly.
 
@@ -17,7 +20,7 @@ use crate::id::NodeId;
 use crate::membership::peers::Peers;
 use crate::membership::peers::peer::Peer;
 use crate::membership::settings::Settings;
-use crate::membership::view::View;
+use crate::membership::view::{Members, View};
 use crate::node::links::body_weight;
 use crate::step::outbox::Outbox;
 use crate::time::{Time, earlier};
@@ -26,6 +29,9 @@ use crate::wire::protocol::{HubMessage, Phase};
 /// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
 /// `barrier_timeout`.
 const MAX_TIMEOUTS: u32 = 120;
+
+/// How often in one `barrier_timeout` this node looks at an announcer's verdict.
+const LOOKS_PER_TIMEOUT: u32 = 10;
 
 /// Each such time in the members' median round trip adds one `barrier_timeout`.
 const LAG_PER_EXTRA_TIMEOUT: Duration = Duration::from_millis(200);
@@ -88,7 +94,7 @@ pub(crate) struct OverdueMarks {
 }
 
 /// The time until which a member that has not announced the view stays in it without further progress; `None` if
-/// the member is already late.
+/// the member has answered the probe.
 fn grace_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
     let until = peer.channel.barrier_progress_at() + config.barrier_timeout;
     let Some(probe) = probe else { return Some(until) };
@@ -96,6 +102,26 @@ fn grace_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option
 }
 
 impl View {
+    /// Notes whose entries the next view changes.
+    pub(super) fn note_announcers(&mut self, next: &Members) {
+        for (node, seat) in next {
+            if self
+                .members
+                .get(node)
+                .is_some_and(|before| before.boot == seat.boot && before != seat)
+            {
+                self.announcers.insert(node.clone());
+            }
+        }
+    }
+
+    /// Whether an announcer still has all members in its view. Announcers judge for themselves, or two of them would
+    /// wait for each other.
+    fn is_awaited_by_announcer(&self, peers: &Peers) -> bool {
+        let mut announcers = self.announcers.iter().filter_map(|node| peers.get(node));
+        !self.announcers.contains(&self.me) && announcers.any(|peer| peer.mark_of(self).is_some())
+    }
+
     /// Waits another timeout for the marks if the members are slow. Returns whether it does.
     pub(crate) fn stretch_barrier(&mut self, now: Time, config: &HubConfig, peers: &Peers) -> bool {
         let Barrier { deadline, extra_timeouts, probe } = &mut self.barrier;
@@ -124,7 +150,12 @@ impl View {
         let mut awaited = BTreeSet::new();
         let mut next = None;
         for node in self.awaited_members(peers, settings).filter(is_due).cloned() {
-            let until = peers.get(&node).and_then(|peer| grace_until(config, peer, probe.as_ref()));
+            let until = peers.get(&node).and_then(|peer| {
+                let next_look = probe.as_ref().filter(|_| self.is_awaited_by_announcer(peers));
+                let next_look =
+                    next_look.map(|probe| probe.until.min(now + config.barrier_timeout / LOOKS_PER_TIMEOUT));
+                grace_until(config, peer, probe.as_ref()).or(next_look)
+            });
             if until.is_some_and(|until| until > now) {
                 next = earlier(next, until);
                 awaited.insert(node);

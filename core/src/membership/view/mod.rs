@@ -127,6 +127,8 @@ pub(crate) struct View {
     /// complete.
     possibly_running: BTreeSet<Key>,
     barrier: Barrier,
+    /// The members that have changed their phases or attributes since the last complete view.
+    announcers: BTreeSet<NodeId>,
     /// Set while this node publishes its starting instances before it announces the view: those with a sequence above
     /// this value are still unpublished.
     claim_cursor: Option<u64>,
@@ -167,6 +169,7 @@ impl View {
             is_continuity_broken: false,
             possibly_running: BTreeSet::new(),
             barrier: Barrier::until(Time::ZERO),
+            announcers: BTreeSet::new(),
             claim_cursor: None,
             joined_owners: Vec::new(),
             departed_owners: Vec::new(),
@@ -341,6 +344,7 @@ impl View {
             self.epoch = (self.epoch + 1).min(MAX_EPOCH);
         }
 
+        self.note_announcers(&members);
         self.members = members;
         self.own_ring_index = self.ring.nodes().binary_search(&self.me).ok();
         self.complete = false;
@@ -383,6 +387,7 @@ impl View {
         self.complete = true;
         self.debouncer.note_view_complete();
         self.barrier = Barrier::until(self.barrier.deadline);
+        self.announcers.clear();
         self.is_continuity_broken = false;
         self.possibly_running.clear();
 
