@@ -128,6 +128,7 @@ const CASES: &[(Check, &str, &str, &str)] = &[
     (Check::Mailbox, "send a 7; accepted 7; delivered 7; dropped 1", "stop a 5; rest -", "rest 1 a1"),
     (Check::Mailbox, "send a 7; delivered 7; send a 8", "overflowed a1 8", "overflowed a1 7"),
     (Check::Mailbox, "send a 7; began b1 1; serves b1 2; send a 8", "overflowed b1 8", "overflowed b1 7"),
+    (Check::Mailbox, "send a 7; delivered 7; send a 8; ended a1", "overflowed a1 8", "overflowed a1 7"),
     (
         Check::Ordered,
         "send a 7; awaited a 7; send a 8; awaited a 8; accepted 7; send a 9; awaited a 9",

@@ -19,7 +19,7 @@ pub(crate) struct Mail {
     messages: BTreeMap<u64, Message>,
     /// The dropped messages that nodes have counted since the last crash.
     dropped: u64,
-    /// When each running instance first served.
+    /// When each instance first served. A driver may report an overflow after the instance's end in the same step.
     serving_since: BTreeMap<Pid, u64>,
     /// The newest awaited message of each node that was handled: when it was sent, and its operation.
     newest_handled: BTreeMap<NodeId, (u64, u64)>,
@@ -73,7 +73,6 @@ impl Mail {
             }
             Event::Dropped { count } => self.dropped = self.dropped.saturating_add(count),
             Event::Serves { instance, .. } => _ = self.serving_since.entry(instance.clone()).or_insert(now),
-            Event::Ended { instance, .. } => _ = self.serving_since.remove(instance),
             Event::Handled { instance, operation } if has_taker(operation) => {
                 self.handled(instance, operation, verdict)
             }
