@@ -148,7 +148,8 @@ impl Mail {
     }
 }
 
-/// The old node advances the marks of packed watches to the instances that run at the snapshot. Nothing else may differ.
+/// The old node advances the marks of packed watches to the instances that run at the snapshot, and gives one to a
+/// watch that has none yet. Nothing else may differ.
 fn are_same_watches(packed: &[u8], arrived: &[u8]) -> bool {
     let (Ok(before), Ok(after)) = (WatchList::<()>::unpack(packed), WatchList::<()>::unpack(arrived)) else {
         return packed == arrived;
@@ -160,6 +161,7 @@ fn are_same_watches(packed: &[u8], arrived: &[u8]) -> bool {
                 (name, Some(WatchFrom::Mark(old) | WatchFrom::CurrentMark(old))),
                 (same, Some(WatchFrom::Mark(new) | WatchFrom::CurrentMark(new))),
             ) => name == same && old <= new,
+            ((name, Some(WatchFrom::Now)), (same, Some(WatchFrom::Mark(_)))) => name == same,
             (old, new) => old == new,
         })
 }
