@@ -7,7 +7,7 @@ use smallvec::SmallVec;
 use crate::coordinator::Hub;
 use crate::driver::{Effects, ExitReason, StopReason};
 use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
-use crate::monitor::{EndReason, WatchMark};
+use crate::monitor::{EndReason, WatchFrom, WatchMark};
 use crate::registry::{Dot, Key};
 use crate::site::supervision::idle_starts_to_remove;
 use crate::step::{Step, truncate_error};
@@ -22,8 +22,8 @@ impl Hub {
     }
 
     /// Where a watch of this hub's child goes on, if its watcher moves now.
-    pub(crate) fn current_mark(&self, id: &ChildId, mark: WatchMark) -> Option<WatchMark> {
-        self.watches.current_mark(&self.site, id, mark)
+    pub(crate) fn watch_after_move(&mut self, now: Time, id: &ChildId, from: WatchFrom) -> Option<WatchFrom> {
+        self.watches.after_move(now, &self.site, id, from)
     }
 
     pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {

@@ -175,8 +175,8 @@ impl Node {
             Input::Child { hub, sequence, mut event } => {
                 if let ChildEvent::Belongings { belongings, .. } = &mut event {
                     // A watch may lead into any hub of this node.
-                    advance_marks(&mut belongings.watches, |(watched, id), mark| {
-                        self.hubs.get(watched)?.current_mark(id, mark)
+                    advance_marks(&mut belongings.watches, |(watched, id), from| {
+                        self.hubs.get_mut(watched)?.watch_after_move(self.now, id, from)
                     });
                 }
 

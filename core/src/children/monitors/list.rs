@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::driver::held::Held;
 use crate::id::{ChildId, HubId};
-use crate::monitor::{WatchFrom, WatchMark};
+use crate::monitor::WatchFrom;
 
 type Name = (HubId, ChildId);
 /// A watch on its way. One that is over has no beginning.
@@ -68,16 +68,14 @@ fn encode<'a>(entries: impl Iterator<Item = (&'a Name, Option<WatchFrom>)>) -> B
     bytes.into()
 }
 
-/// Makes the marks in packed watches current, where `advance` returns one. Leaves a custom driver's own form as it is.
-pub(crate) fn advance_marks(packed: &mut Bytes, advance: impl Fn(&Name, WatchMark) -> Option<WatchMark>) {
+/// Replaces the beginnings of packed watches, where `advance` returns one. Leaves a custom driver's own form as it is.
+pub(crate) fn advance_marks(packed: &mut Bytes, mut advance: impl FnMut(&Name, WatchFrom) -> Option<WatchFrom>) {
     let Ok(mut entries) = WatchList::<()>::unpack(packed) else { return };
 
     let mut has_changed = false;
     for (name, from) in &mut entries {
-        if let Some(WatchFrom::Mark(mark) | WatchFrom::CurrentMark(mark)) = *from
-            && let Some(current) = advance(name, mark)
-        {
-            *from = Some(WatchFrom::CurrentMark(current));
+        if let Some(advanced) = from.and_then(|from| advance(name, from)) {
+            *from = Some(advanced);
             has_changed = true;
         }
     }
@@ -90,6 +88,7 @@ pub(crate) fn advance_marks(packed: &mut Bytes, advance: impl Fn(&Name, WatchMar
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::monitor::WatchMark;
 
     #[test]
     fn a_current_mark_travels_as_two_entries() {

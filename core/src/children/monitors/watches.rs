@@ -178,9 +178,21 @@ impl Watches {
         Watch::new(key, mark, VecDeque::new())
     }
 
+    /// Where a watch goes on if its watcher moves now. `None` if that is where it began.
+    pub(crate) fn after_move(&mut self, now: Time, site: &Site, id: &ChildId, from: WatchFrom) -> Option<WatchFrom> {
+        match from {
+            WatchFrom::Mark(mark) | WatchFrom::CurrentMark(mark) => {
+                self.current_mark(site, id, mark).map(WatchFrom::CurrentMark)
+            }
+            // The snapshot has overtaken the request. The successor's "now" would skip the ends during the move.
+            WatchFrom::Now => Some(WatchFrom::Mark(self.begin(now, site, Key::new(id)).mark)),
+            WatchFrom::Start | WatchFrom::Again(_) => None,
+        }
+    }
+
     /// The instance at which a moving watcher's watch goes on. A node that has not seen the earlier instances would take
     /// their moves for missed ends. `None` if the child has no instance.
-    pub(crate) fn current_mark(&self, site: &Site, id: &ChildId, mark: WatchMark) -> Option<WatchMark> {
+    fn current_mark(&self, site: &Site, id: &ChildId, mark: WatchMark) -> Option<WatchMark> {
         let watches = callers(&self.by_child, id)
             .into_iter()
             .filter_map(|caller| self.open.get(&caller));

@@ -18,6 +18,8 @@ const SECOND: Duration = Duration::from_secs(1);
 thread_local! {
     /// The node on which each `begin_serving` fails.
     static NODE_THAT_FAILS: Cell<Option<&'static str>> = const { Cell::new(None) };
+    /// The child that each `prepare_handover` watches, as its last act.
+    static WATCHED_IN_SNAPSHOT: Cell<Option<&'static str>> = const { Cell::new(None) };
 }
 
 /// Carries out its arguments in `start`, and replies with the reasons that it has learned.
@@ -103,6 +105,9 @@ impl Child for Actor {
     async fn prepare_handover(&mut self, ctx: &mut Context<Self>) -> Result<Option<State>, ChildError> {
         // Leaves time for ends while the watcher is frozen.
         ctx.sleep(Duration::from_millis(200)).await;
+        if let Some(name) = WATCHED_IN_SNAPSHOT.get() {
+            ctx.watch(&actor(&ctx.hub().clone(), name));
+        }
         Ok(Some(State::of(&self.0)?))
     }
 
@@ -574,6 +579,34 @@ async fn a_restart_during_the_watchers_snapshot_is_reported() {
         actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
     };
     tokio::join!(shift(hub, "w"), crash);
+    assert_eq!(learned(hub, "w").await, [fate(7)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_watch_that_begins_in_the_snapshot_reports_an_end_during_the_move() {
+    let network = Network::slow(Duration::from_millis(2));
+    let config = HubConfig { migration: Migration::cold_swap().with_handover(), ..config() };
+    let mut nodes = Vec::new();
+    for (name, start_time) in [("n1", Duration::ZERO), ("n2", SECOND * 4)] {
+        let node = node(&network, name, &["n1"]).await;
+        let hub = node.hub(config.clone()).child::<Actor>().resource(StartTime(start_time));
+        let hub = hub.start().await.unwrap();
+        hub.ready().await.unwrap();
+        set_label(&hub, name).await;
+        nodes.push((node, hub));
+    }
+
+    let hub = &nodes[0].1;
+    hub.start_child(spec("w", []).requires(["n1"])).await.unwrap().unwrap();
+    WATCHED_IN_SNAPSHOT.set(Some("t"));
+    set_label(&nodes[1].1, "n1").await;
+    set_label(hub, "target").await;
+    sleep(SECOND).await;
+
+    let target = spec("t", []).restart(Restart::Permanent).requires(["target"]);
+    hub.start_child(target).await.unwrap().unwrap();
+    actor(hub, "t").cast(vec![Act::End(7)]).await.unwrap();
+    sleep(SECOND * 10).await;
     assert_eq!(learned(hub, "w").await, [fate(7)]);
 }
 
