@@ -232,7 +232,8 @@ impl Replay<'_> {
                     && publisher.served_at.is_some_and(|at| at <= note.at)
                     && publisher.end.is_none_or(|(at, _)| note.at < at)
                     && !has_serving_successor(history, note.instance, note.at)
-                    && !fails_to_resume(history, note.instance, note.at);
+                    && !fails_to_resume(history, note.instance, note.at)
+                    && !is_dropped_duplicate(history, publisher);
                 let span = Span { from: subscription.since, to: history.rested_at.saturating_sub(DELIVERY) };
                 note.what == What::Publishes && publisher.child == *child && serves && span.contains(note.at)
             };
@@ -247,6 +248,15 @@ impl Replay<'_> {
                 });
         }
     }
+}
+
+/// Whether the instance began in a partition, and an older one outlives it without its state. A subscriber follows the
+/// state that survives, so it has missed nothing.
+fn is_dropped_duplicate(history: &History, instance: &Instance) -> bool {
+    let outlives = |it: &Instance| it.lifetime.from < instance.lifetime.from && instance.lifetime.to < it.lifetime.to;
+    !history.children[instance.child].hands_over
+        && history.is_partitioned(instance.starting())
+        && history.instances_of(instance.child).any(|(_, it)| outlives(it))
 }
 
 /// The events after a snapshot go out only if the instance resumes.
