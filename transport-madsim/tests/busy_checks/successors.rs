@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::history::*;
+use super::pauses::Pause;
 
 /// How long a node may back off after a failed move.
 pub(super) const BACK_OFF: Duration = Duration::from_secs(30);
@@ -133,6 +134,20 @@ impl History {
             let is_its_own = std::ptr::eq(&self.instances[it.instance], instance);
             is_its_own && (is_slow || it.has_failed && it.span.to <= at)
         })
+    }
+
+    /// Whether the child's state waits at `at`, while a slow successor makes a node refuse the child's kind.
+    pub(super) fn is_behind_slow_successor(&self, child: usize, at: Time) -> bool {
+        let is_slow = |it: &Instance| {
+            let starting = it.starting();
+            starting.contains(at) && starting.from + SLOW_SUCCESSOR <= at && self.comes_from_service(it)
+        };
+        let mut others = self
+            .instances
+            .iter()
+            .filter(|it| it.child != child && self.is_same_kind(it.child, child));
+        let waits = |pause: Pause| pause.span.contains(at) && !self.has_way_back(pause);
+        others.any(is_slow) && self.pauses(child).into_iter().any(waits)
     }
 
     /// Whether the instance has failed on the node that holds the child's state, so that the child had nowhere to go.

@@ -247,6 +247,10 @@ fn awaits_work(history: &History, waits: &[Vec<Span>], at: Time, chain: &mut Vec
         return true;
     }
 
+    if request.targets.iter().any(|child| history.is_behind_slow_successor(*child, at)) {
+        return true;
+    }
+
     if request.targets.iter().any(|child| awaits_tasks(history, request, *child, at)) {
         return true;
     }
