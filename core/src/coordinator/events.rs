@@ -202,6 +202,7 @@ impl Hub {
         match (reason, dot) {
             _ if stopped || is_over => {}
             (ExitReason::Error(_) | ExitReason::Killed, Some(dot)) => {
+                self.trials.instance_failed(sequence);
                 self.count_failure(step, &key, dot, describe_exit(reason))
             }
             _ => self.failure_streaks.end(&key),

@@ -166,7 +166,7 @@ impl Trials {
 
     /// Handles a local instance that serves, and passes its trial if it has one.
     pub(crate) fn instance_serves(&mut self, now: Time, site: &Site, key: &Key, sequence: u64) {
-        self.probation.record_service(site, key);
+        self.probation.record_service(site, key, sequence);
 
         let successor = self.successors.remove(sequence);
         let has_passed_trial = successor.is_some();
@@ -210,6 +210,10 @@ impl Trials {
     /// Notes that the driver cannot read a child's spec.
     pub(crate) fn record_unreadable(&mut self, facts: Facts<'_>, key: &Key) {
         self.is_review_due |= self.probation.record_unreadable(facts, key);
+    }
+
+    pub(crate) fn instance_failed(&mut self, sequence: u64) {
+        self.probation.retract_service(sequence);
     }
 
     pub(crate) fn instance_ended(&mut self, sequence: u64) {

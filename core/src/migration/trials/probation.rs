@@ -36,8 +36,9 @@ pub(super) struct Probation {
     stage: Stage,
     /// The kinds of which a moved child has served here.
     proven: BTreeSet<Kind>,
-    /// The kinds of which any child has served here, each with the serial number of the view at the first time.
-    served_since: BTreeMap<Kind, u64>,
+    /// For each kind, some instances that have served here and have not failed, each with the serial number of the view
+    /// in which it began.
+    witnesses: BTreeMap<Kind, BTreeMap<u64, u64>>,
     /// The kinds of which a slow callback has succeeded here. Any other kind's slow callbacks may hang.
     proven_slow: BTreeSet<Kind>,
     /// Some of the children that are due here, and whose arguments this node cannot read. They never begin to move.
@@ -139,12 +140,21 @@ impl Probation {
     }
 
     /// Notes that a child serves here, with or without a trial.
-    pub(super) fn record_service(&mut self, site: &Site, key: &Key) {
+    pub(super) fn record_service(&mut self, site: &Site, key: &Key, sequence: u64) {
         if !self.is_over()
             && let Some(start) = site.registry.winner(key)
-            && !self.served_since.contains_key(&start.spec.kind)
         {
-            self.served_since.insert(start.spec.kind.clone(), site.view.serial());
+            let witnesses = self.witnesses.entry(start.spec.kind.clone()).or_default();
+            if witnesses.len() < SAMPLE_SIZE {
+                witnesses.insert(sequence, site.view.serial());
+            }
+        }
+    }
+
+    /// An instance without a trial counts as serving before its `begin_serving` has run, so its failure takes that back.
+    pub(super) fn retract_service(&mut self, sequence: u64) {
+        for witnesses in self.witnesses.values_mut() {
+            witnesses.remove(&sequence);
         }
     }
 
@@ -152,7 +162,8 @@ impl Probation {
     /// Service in that view excuses nothing, or two nodes of a bad release would excuse each other.
     pub(super) fn first_blame(&self, now: Time, site: &Site, kind: &Kind) -> Blame {
         let is_young = matches!(self.stage, Stage::Young { .. });
-        let has_served = self.served_since.get(kind).is_some_and(|since| *since < site.view.serial());
+        let mut witnesses = self.witnesses.get(kind).into_iter().flat_map(BTreeMap::values);
+        let has_served = witnesses.any(|since| *since < site.view.serial());
         if is_young && has_served {
             Blame::Pending { until: now + TIME_TO_SHARE }
         } else {

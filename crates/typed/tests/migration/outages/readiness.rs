@@ -334,6 +334,25 @@ async fn nodes_that_serve_a_kind_stay_ready_in_an_outage_that_they_share() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn new_children_that_fail_to_serve_excuse_no_node() {
+    let mut cluster = Cluster::new(hot(), &["n1", "n2", "n3"], 60).await;
+    cluster.inject(fault(Begin, Fails));
+    cluster.leave("n3", seconds(15)).await;
+
+    cluster.any_hub().operator().pause().await.unwrap();
+    let new = cluster.join("n4").await;
+    sleep(seconds(4)).await;
+    let specs = (0..20).map(|number| ChildSpec::of::<Room>(format!("new{number}"), ()).unwrap());
+    new.start_children(specs).await.unwrap();
+    sleep(seconds(1)).await;
+    assert_eq!(new.readiness(), Ok(()));
+
+    cluster.any_hub().operator().resume().await.unwrap();
+    sleep(seconds(3)).await;
+    assert!(is_never_ready(&new, seconds(20)).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn children_that_fail_on_every_node_keep_no_node_unready() {
     for swap in [hot(), cold()] {
         let mut cluster = Cluster::new(swap.clone(), &["n1", "n2"], 40).await;
