@@ -44,6 +44,7 @@ impl Hub {
             }
             HandoverAction::Release => self.drop_claim(step, sequence),
             HandoverAction::BackOff => self.site.supervisor.back_off(key, step.now + RETRY_BACKOFF),
+            HandoverAction::AwaitTurn(until) => self.site.supervisor.back_off(key, until),
             HandoverAction::Thaw => self.thaw(step, key, sequence),
             HandoverAction::Retry(wait) => {
                 // A longer pause could outlast a leave.

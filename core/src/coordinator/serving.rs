@@ -133,6 +133,7 @@ impl Hub {
         }
 
         self.migrations.standby_serves(sequence);
+        self.migrations.void_turns(&self.site, key);
         self.site.registry.edit_own_row(key, |row| row.state = RowState::Running);
 
         let Some(row) = self.publish_row(key) else { return };

@@ -38,6 +38,7 @@ impl Hub {
         reached!(StateWaits);
         let Some(retry_at) = self.migrations.record_failed_try(step.now, sequence, reason.clone()) else { return };
         self.site.supervisor.back_off(key, retry_at);
+        self.migrations.take_turn(step.now, &self.site, key, sequence);
 
         // The callers' nodes name this cause in their errors.
         let Some(dot) = self.site.registry.own_row(key).map(|row| row.dot()) else { return };

@@ -143,9 +143,22 @@ impl Migrations {
     }
 
     /// Decides whether a copy may start now with the state that this node has kept.
-    pub(super) fn may_reclaim_state(&mut self, site: &Site, key: &Key) -> Option<HandoverAction> {
-        let may_start = !site.quorum().is_locked() && !site.supervisor.is_backing_off(key);
-        (may_start && self.admit_or_queue(site.config(), MoveBudget::Inherit, key)).then_some(HandoverAction::Reclaim)
+    pub(super) fn may_reclaim_state(
+        &mut self,
+        now: Time,
+        site: &Site,
+        key: &Key,
+        sequence: u64,
+    ) -> Option<HandoverAction> {
+        if site.quorum().is_locked() || site.supervisor.is_backing_off(key) {
+            return None;
+        }
+        if let Some(until) = self.next_look_at_turn(now, site, key, sequence) {
+            return Some(HandoverAction::AwaitTurn(until));
+        }
+
+        self.admit_or_queue(site.config(), MoveBudget::Inherit, key)
+            .then_some(HandoverAction::Reclaim)
     }
 
     /// Passes the kept state of an ended local copy to a new local copy, as a transfer that has already arrived.

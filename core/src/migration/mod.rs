@@ -23,6 +23,7 @@ mod takers;
 #[cfg(test)]
 mod tests;
 pub(crate) mod trials;
+mod turns;
 mod wait_queue;
 mod waiting;
 
@@ -177,6 +178,8 @@ pub(crate) enum HandoverAction {
     Release,
     /// Delay the next attempt to move.
     BackOff,
+    /// Leave the kept state alone until this time.
+    AwaitTurn(Time),
     /// Let the frozen copy serve again.
     Thaw,
     /// Let the frozen copy serve again, and delay its next move for this long.
@@ -206,6 +209,7 @@ pub(crate) struct Migrations {
     takers: Takers,
     /// The takers that try a waiting state again.
     retrying: BTreeSet<u64>,
+    turns: turns::Turns,
     /// The children whose moves wait for room in a budget, with one queue for each `MoveBudget`.
     waiting: [WaitQueue; MoveBudget::ALL.len()],
     /// Children that were ended here to run elsewhere, and until when each counts against the budget.

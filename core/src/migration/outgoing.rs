@@ -365,7 +365,7 @@ impl Migrations {
                     !self.proof.is_unproven(sequence),
                     "[proven] a state is used before it is proven to be the newest"
                 );
-                return self.may_reclaim_state(site, key);
+                return self.may_reclaim_state(step.now, site, key, sequence);
             }
             (Stage::Kept, Some(Act::End(_))) => {
                 return self.lose_state(step, site, key, sequence, "another copy goes on with a state of its own");

@@ -32,6 +32,8 @@ pub(super) struct Wait {
     reason: SmolStr,
     /// The pause after the next failure on this node.
     pause: Duration,
+    /// The state's [turn](super::turns) after its last failure on this node.
+    turn: Time,
     /// When the wait becomes news to operators. A healthy leave deposits states too, whose children serve a moment later.
     shown_from: Time,
 }
@@ -67,8 +69,11 @@ impl Source {
     }
 
     fn begin_wait(&mut self, reason: SmolStr) -> &mut Wait {
-        let pause = self.wait.as_ref().map_or(MIN_PAUSE, |wait| wait.pause);
-        self.wait.insert(Wait { reason, pause, shown_from: Time::ZERO })
+        let (pause, turn) = self
+            .wait
+            .as_ref()
+            .map_or((MIN_PAUSE, Time::ZERO), |wait| (wait.pause, wait.turn));
+        self.wait.insert(Wait { reason, pause, turn, shown_from: Time::ZERO })
     }
 }
 
@@ -99,8 +104,7 @@ impl Migrations {
 
     /// Records that an instance on this node has failed with the state. Returns the time of the next try.
     pub(crate) fn record_failed_try(&mut self, now: Time, sequence: u64, reason: SmolStr) -> Option<Time> {
-        // Only a snapshot can save a suspended copy, so a leaver asks for one every second.
-        let longest = if self.is_leaving() { RETRY_BACKOFF } else { MAX_PAUSE };
+        let longest = self.longest_pause();
         let source = self.held_state_mut(sequence)?;
         let wait = source.begin_wait(reason);
         let retry_at = now + wait.pause.min(longest);
@@ -111,6 +115,34 @@ impl Migrations {
             source.enter_suspended(retry_at);
         }
         Some(retry_at)
+    }
+
+    /// A leaver asks a suspended copy for its snapshot every second, and no pause may hold a state's transfer up.
+    fn longest_pause(&self) -> Duration {
+        if self.is_leaving() { RETRY_BACKOFF } else { MAX_PAUSE }
+    }
+
+    /// Puts a state that has failed behind the other failed states of its kind.
+    pub(crate) fn take_turn(&mut self, now: Time, site: &Site, key: &Key, sequence: u64) {
+        let Some(start) = site.registry.winner(key) else { return };
+        let turn = self.turns.take(now, &start.spec.kind);
+        if let Some(wait) = self.held_state_mut(sequence).and_then(|source| source.wait.as_mut()) {
+            wait.turn = turn;
+        }
+    }
+
+    /// Handles a local instance that has begun to serve with a state.
+    pub(crate) fn void_turns(&mut self, site: &Site, key: &Key) {
+        if let Some(start) = site.registry.winner(key) {
+            self.turns.void(&start.spec.kind);
+        }
+    }
+
+    /// When to look at a kept state again, if its turn is yet to come. The turn may be void by then.
+    pub(super) fn next_look_at_turn(&self, now: Time, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
+        let turn = self.source(sequence)?.wait.as_ref()?.turn;
+        let is_ahead = self.turns.is_ahead(now, &site.registry.winner(key)?.spec.kind, turn);
+        is_ahead.then(|| turn.min(now + self.longest_pause()))
     }
 
     /// Lets a state wait if `hold_up` names a refusal, a slow callback or an absence that keeps the state from its next node.

@@ -1,6 +1,8 @@
 //! The pauses between the tries of a failing callback grow.
 
-use super::Callback::{Prepare, Start};
+use std::collections::BTreeSet;
+
+use super::Callback::{Begin, Prepare, Start};
 use super::Mishap::Fails;
 use super::*;
 
@@ -43,4 +45,24 @@ async fn only_a_success_resets_the_pauses_of_a_failing_start() {
     sleep(MINUTE).await;
     let starts = cluster.take_diary(Start, "n1").len();
     assert!((15 * taken_over..=21 * taken_over).contains(&starts), "{starts} for {taken_over}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn many_waiting_states_take_turns_until_one_serves() {
+    let mut cluster = Cluster::new(cold(), &["n1"], 1_500).await;
+    cluster.inject(fault(Begin, Fails));
+    cluster.join("n2").await;
+    assert_eq!(cluster.leave("n1", seconds(15)).await, 0);
+    sleep(seconds(5)).await;
+
+    cluster.take_diary(Begin, "n2");
+    sleep(seconds(30)).await;
+    let tries = cluster.take_diary(Begin, "n2");
+    assert!((1_500..=2_000).contains(&tries.len()), "{}", tries.len());
+    assert_eq!(BTreeSet::from_iter(tries).len(), 1_500);
+
+    cluster.heal();
+    sleep(seconds(9)).await;
+    assert_eq!(cluster.running_on("n2"), 1_500);
+    assert_eq!(cluster.lost_rooms().await, 0);
 }
