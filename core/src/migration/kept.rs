@@ -153,7 +153,7 @@ impl Migrations {
         if site.quorum().is_locked() || site.supervisor.is_backing_off(key) {
             return None;
         }
-        if let Some(until) = self.next_look_at_turn(now, site, key, sequence) {
+        if let Some(until) = self.await_turn(now, site, key, sequence) {
             return Some(HandoverAction::AwaitTurn(until));
         }
 

@@ -29,6 +29,10 @@ impl Turns {
         self.0.remove(kind);
     }
 
+    pub(super) fn has_queue(&self, now: Time, kind: &Kind) -> bool {
+        self.0.get(kind).is_some_and(|last| *last > now + SPACING)
+    }
+
     /// Whether a turn is yet to come, and has not been voided.
     pub(super) fn is_ahead(&self, now: Time, kind: &Kind, turn: Time) -> bool {
         now < turn && self.0.get(kind).is_some_and(|last| turn <= *last)

@@ -32,8 +32,8 @@ pub(super) struct Wait {
     reason: SmolStr,
     /// The pause after the next failure on this node.
     pause: Duration,
-    /// The state's [turn](super::turns) after its last failure on this node.
-    turn: Time,
+    /// The state's last [turn](super::turns) on this node.
+    turn: Option<Time>,
     /// When the wait becomes news to operators. A healthy leave deposits states too, whose children serve a moment later.
     shown_from: Time,
 }
@@ -69,10 +69,7 @@ impl Source {
     }
 
     fn begin_wait(&mut self, reason: SmolStr) -> &mut Wait {
-        let (pause, turn) = self
-            .wait
-            .as_ref()
-            .map_or((MIN_PAUSE, Time::ZERO), |wait| (wait.pause, wait.turn));
+        let (pause, turn) = self.wait.as_ref().map_or((MIN_PAUSE, None), |wait| (wait.pause, wait.turn));
         self.wait.insert(Wait { reason, pause, turn, shown_from: Time::ZERO })
     }
 }
@@ -122,12 +119,12 @@ impl Migrations {
         if self.is_leaving() { RETRY_BACKOFF } else { MAX_PAUSE }
     }
 
-    /// Puts a state that has failed behind the other failed states of its kind.
+    /// Puts a waiting state behind the failed states of its kind.
     pub(crate) fn take_turn(&mut self, now: Time, site: &Site, key: &Key, sequence: u64) {
         let Some(start) = site.registry.winner(key) else { return };
         let turn = self.turns.take(now, &start.spec.kind);
         if let Some(wait) = self.held_state_mut(sequence).and_then(|source| source.wait.as_mut()) {
-            wait.turn = turn;
+            wait.turn = Some(turn);
         }
     }
 
@@ -138,11 +135,17 @@ impl Migrations {
         }
     }
 
-    /// When to look at a kept state again, if its turn is yet to come. The turn may be void by then.
-    pub(super) fn next_look_at_turn(&self, now: Time, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
-        let turn = self.source(sequence)?.wait.as_ref()?.turn;
-        let is_ahead = self.turns.is_ahead(now, &site.registry.winner(key)?.spec.kind, turn);
-        is_ahead.then(|| turn.min(now + self.longest_pause()))
+    /// When to look at a kept state again, if its turn is yet to come. The turn may be void by then. A state that has not
+    /// been tried here, such as a new deposit, does not overtake those that wait for their turns.
+    pub(super) fn await_turn(&mut self, now: Time, site: &Site, key: &Key, sequence: u64) -> Option<Time> {
+        let kind = &site.registry.winner(key)?.spec.kind;
+        let own_turn = |this: &Self| this.source(sequence)?.wait.as_ref()?.turn;
+        if own_turn(self).is_none() && self.turns.has_queue(now, kind) {
+            self.take_turn(now, site, key, sequence);
+        }
+
+        let turn = own_turn(self).filter(|turn| self.turns.is_ahead(now, kind, *turn))?;
+        Some(turn.min(now + self.longest_pause()))
     }
 
     /// Lets a state wait if `hold_up` names a refusal, a slow callback or an absence that keeps the state from its next node.

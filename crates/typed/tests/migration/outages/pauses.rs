@@ -54,8 +54,9 @@ async fn many_waiting_states_take_turns_until_one_serves() {
     cluster.join("n2").await;
     assert_eq!(cluster.leave("n1", seconds(15)).await, 0);
     sleep(seconds(5)).await;
+    let first_tries = cluster.take_diary(Begin, "n2").len();
+    assert!(first_tries < 1_500, "{first_tries}");
 
-    cluster.take_diary(Begin, "n2");
     sleep(seconds(30)).await;
     let tries = cluster.take_diary(Begin, "n2");
     assert!((1_500..=2_000).contains(&tries.len()), "{}", tries.len());
