@@ -333,13 +333,9 @@ impl Membership {
         }
 
         if let Some(spared) = spared {
-            self.topology.view.await_overdue_marks(
-                update.step.now,
-                &self.config,
-                self.topology.phase,
-                update.outbox,
-                spared,
-            );
+            self.topology
+                .view
+                .await_overdue_marks(update.step.now, self.topology.phase, update.outbox, spared);
         }
 
         self.refresh_view(update);

@@ -76,8 +76,14 @@ struct Probe {
     /// The members that had not marked the view at the timeout. Only they can be late: a member that has marked this
     /// view and then moves on to the next view is not.
     awaited: BTreeSet<NodeId>,
-    /// The time after which a member's progress no longer keeps it in the view.
-    until: Time,
+    sent_at: Time,
+}
+
+impl Probe {
+    /// The time after which nothing keeps a member in the view.
+    fn until(&self, config: &HubConfig) -> Time {
+        self.sent_at + config.barrier_timeout * MAX_TIMEOUTS
+    }
 }
 
 impl Barrier {
@@ -98,7 +104,15 @@ pub(crate) struct OverdueMarks {
 fn grace_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
     let until = peer.channel.barrier_progress_at() + config.barrier_timeout;
     let Some(probe) = probe else { return Some(until) };
-    (peer.acked_op() < probe.op).then_some(until.min(probe.until))
+    (peer.acked_op() < probe.op).then_some(until.min(probe.until(config)))
+}
+
+/// When to look at an announcer's verdict again; `None` if the member has not answered the probe within a timeout.
+fn next_look(now: Time, config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
+    let soon = now + config.barrier_timeout / LOOKS_PER_TIMEOUT;
+    let Some(probe) = probe else { return Some(soon) };
+    let may_answer = peer.acked_op() >= probe.op || now < probe.sent_at + config.barrier_timeout;
+    may_answer.then_some(soon.min(probe.until(config)))
 }
 
 impl View {
@@ -151,10 +165,8 @@ impl View {
         let mut next = None;
         for node in self.awaited_members(peers, settings).filter(is_due).cloned() {
             let until = peers.get(&node).and_then(|peer| {
-                let next_look = probe.as_ref().filter(|_| self.is_awaited_by_announcer(peers));
-                let next_look =
-                    next_look.map(|probe| probe.until.min(now + config.barrier_timeout / LOOKS_PER_TIMEOUT));
-                grace_until(config, peer, probe.as_ref()).or(next_look)
+                let look = next_look(now, config, peer, probe.as_ref()).filter(|_| self.is_awaited_by_announcer(peers));
+                grace_until(config, peer, probe.as_ref()).max(look)
             });
             if until.is_some_and(|until| until > now) {
                 next = earlier(next, until);
@@ -171,14 +183,12 @@ impl View {
     pub(crate) fn await_overdue_marks(
         &mut self,
         now: Time,
-        config: &HubConfig,
         phase: Phase,
         outbox: &mut Outbox,
         OverdueMarks { awaited, deadline, probe }: OverdueMarks,
     ) {
-        let send = || (outbox.probe(phase), now + config.barrier_timeout * MAX_TIMEOUTS);
-        let (op, until) = probe.map_or_else(send, |probe| (probe.op, probe.until));
-        self.barrier = Barrier { deadline, extra_timeouts: 0, probe: Some(Probe { op, awaited, until }) };
+        let (op, sent_at) = probe.map_or_else(|| (outbox.probe(phase), now), |probe| (probe.op, probe.sent_at));
+        self.barrier = Barrier { deadline, extra_timeouts: 0, probe: Some(Probe { op, awaited, sent_at }) };
     }
 
     /// Whether a member's next acknowledgement counts as progress. It does until the member has received the probe.
