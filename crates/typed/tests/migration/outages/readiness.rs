@@ -335,11 +335,11 @@ async fn nodes_that_serve_a_kind_stay_ready_in_an_outage_that_they_share() {
 
 #[tokio::test(start_paused = true)]
 async fn new_children_that_fail_to_serve_excuse_no_node() {
-    let mut cluster = Cluster::new(hot(), &["n1", "n2", "n3"], 60).await;
-    cluster.inject(fault(Begin, Fails));
-    cluster.leave("n3", seconds(15)).await;
-
+    let mut cluster = Cluster::new(hot(), &["n1", "n2"], 60).await;
+    cluster.inject(fault(Begin, Fails).on("n3").on("n4"));
     cluster.any_hub().operator().pause().await.unwrap();
+
+    cluster.join("n3").await;
     let new = cluster.join("n4").await;
     sleep(seconds(4)).await;
     let specs = (0..20).map(|number| ChildSpec::of::<Room>(format!("new{number}"), ()).unwrap());
