@@ -363,7 +363,7 @@ fn only_a_member_that_had_not_marked_at_the_timeout_is_dropped() {
     site.membership.peers_mut().channel_mut(&name("b")).unwrap().replace_mark(None);
     view.reopen(now);
     let (_, overdue) = view.split_late_members(now, site.config(), &site.peers, site.settings(), now);
-    view.await_overdue_marks(now, site.config(), Phase::Ready, &mut outbox, overdue.unwrap());
+    view.await_overdue_marks(now, Phase::Ready, &mut outbox, overdue.unwrap());
     view.check_probe(&name("b"), outbox.op() - 1);
     assert!(view.deadline() > Some(now), "b has yet to acknowledge the probe");
 
