@@ -24,6 +24,8 @@ struct Caller {
     /// The operation of each open call, and the member and number under which that call may be handled.
     open: BTreeMap<RequestId, (u64, Option<(Member, u64)>)>,
     numbers: BTreeSet<u64>,
+    /// The highest number that each host has been sent. Each shortcut numbers its calls from a block of its own.
+    highest: BTreeMap<Member, u64>,
     /// Whether this step handles a new call.
     is_new_call: bool,
     /// The call whose reply has arrived in this step.
@@ -74,7 +76,9 @@ impl Caller {
                     .values_mut()
                     .find(|(operation, _)| *operation == operation_of(payload));
                 let before = call.and_then(|(_, sent)| sent.replace((to.clone(), *number)));
-                let is_new = self.numbers.insert(*number) && (self.is_new_call || self.numbers.last() == Some(number));
+                let highest = self.highest.entry(to.clone()).or_default();
+                *highest = (*highest).max(*number);
+                let is_new = self.numbers.insert(*number) && (self.is_new_call || *highest == *number);
                 at.check("RESEND", is_new, || format!("the node sends the old number {number} to {to}"));
                 at.check("RESEND", before.is_none(), || {
                     format!("the node sends number {number} to {to}, and that call is still with {before:?}")
