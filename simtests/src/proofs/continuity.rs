@@ -29,7 +29,8 @@ struct Home {
     acknowledged_streams: BTreeMap<Member, u32>,
     /// For each child and member, the hash and the epoch of the view of a grant to start that has had no answer.
     pending_grants: BTreeMap<ChildId, BTreeMap<NodeId, (u64, u64)>>,
-    last_grant_number: u64,
+    /// The newest grant for each child and grantee. Under gossip, batches reach the wire out of order.
+    last_grant_numbers: BTreeMap<(ChildId, NodeId), u64>,
     /// The nodes on which this node lists each child.
     listed_on: BTreeMap<ChildId, Vec<NodeId>>,
     /// The children that a member ran when that member was lost, since the last confirmed view.
@@ -116,11 +117,12 @@ impl Home {
 
     fn note_grants(&mut self, batch: &Batch) {
         for grant in &batch.grants {
-            if grant.number <= self.last_grant_number {
+            let last = self.last_grant_numbers.entry((grant.id.clone(), grant.to.clone())).or_default();
+            if grant.number <= *last {
                 continue;
             }
 
-            self.last_grant_number = grant.number;
+            *last = grant.number;
             let pending = self.pending_grants.entry(grant.id.clone()).or_default();
             if grant.act.is_some() && grant.claim.is_none() {
                 pending.insert(grant.to.clone(), grant.view);
