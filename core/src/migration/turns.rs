@@ -21,7 +21,7 @@ impl Turns {
     pub(super) fn take(&mut self, now: Time, kind: &Kind) -> Time {
         self.0.retain(|_, last| *last > now);
         let last = self.0.entry(kind.clone()).or_insert(now);
-        *last = *last + SPACING;
+        *last += SPACING;
         *last
     }
 
