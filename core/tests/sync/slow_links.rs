@@ -160,7 +160,16 @@ fn member_goes_when_the_third_gives_it_up() {
     world.run_for(2 * BARRIER);
     world.held_links.insert(direction("n2", "n1"));
     world.later.clear();
-    world.run_for(BARRIER + 1_000);
 
-    assert_ne!(world.hooks_on("n3", |event| event.kind() == HookKind::PreNodeLeave), []);
+    let has_dropped = |world: &World, node| !world.hooks_on(node, |it| it.kind() == HookKind::PreNodeLeave).is_empty();
+    for _ in 0..2 * BARRIER / 100 {
+        if !has_dropped(&world, "n2") {
+            assert!(!has_dropped(&world, "n3"));
+            world.run_for(100);
+        }
+    }
+    assert!(has_dropped(&world, "n2"));
+
+    world.run_for(BARRIER / 10);
+    assert!(has_dropped(&world, "n3"));
 }
