@@ -75,16 +75,19 @@ fn only_a_comparison_after_the_gap_counts() {
 
 #[test]
 fn stale_home_grants_nothing() {
-    for (answered, fires) in [(false, true), (true, false)] {
+    // The grant is batch 1. An acknowledgement that names a later position shows that it was decided before the gap.
+    for (position, answered, fires) in [(1, false, true), (1, true, false), (2, false, false)] {
         let mut trace = Trace::new();
         trace.receive(0, 1, numbered(0, Batch::default()));
-        trace.send(0, 1, ack(0));
+        trace.send(0, 1, HubMessage::BatchAck { epoch: 1, number: 0, told: (1, position) });
         trace.send(0, 1, HubMessage::Pull { round: 1, root: 0, lives: 0 });
         if answered {
             trace.receive(0, 1, same(1));
         }
 
-        trace.send(0, 2, grant(1, 2, Some(Act::Run)));
+        for member in [1, 2] {
+            trace.send(0, member, grant(1, 2, Some(Act::Run)));
+        }
         assert_eq!(trace.has_fired("GAP"), fires);
     }
 }
@@ -138,9 +141,15 @@ fn comparison_removes_no_running_member() {
 
 #[test]
 fn leave_abandons_an_instance_only_at_its_deadline_and_reports_that() {
-    for (now, reported, fires) in [(SECOND, 1, false), (SECOND, 0, true), (0, 1, true)] {
+    for (now, has_served, reported, fires) in
+        [(SECOND, true, 1, false), (SECOND, true, 0, true), (SECOND, false, 0, false), (0, true, 1, true)]
+    {
         let mut trace = Trace::new();
         trace.start(0);
+        if has_served {
+            trace.see(&Seen::Serving { host: 0, sequence: 1 });
+        }
+
         trace.request(0, Request::Leave { deadline: Duration::from_secs(1) });
         trace.truth.now = now;
         trace.see(&Seen::Effect {
