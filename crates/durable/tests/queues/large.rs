@@ -165,6 +165,7 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
             .await
             .unwrap();
     };
+    let began = Instant::now();
     call_for(&hub, receivers, |numbers| Task::FanOut("hanging".into(), numbers, Task::Hang.into())).await;
     for first in (0..senders).step_by(200) {
         join_all((first..senders.min(first + 200)).map(|it| send(format!("s{it}"), "hanging0", Task::Count))).await;
@@ -185,8 +186,10 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
             .filter(|it| *it == Some((1, 0)))
             .count()
     };
-    // Some messages pass later, each time that the receiver's turn has timed out.
-    assert_eq!(waiting().await, 100);
+    // Some messages pass each time that the receiver's turn has timed out. On a busy machine, the first time may be over.
+    let (percent, took) = (waiting().await, began.elapsed());
+    println!("{percent} % of the senders wait after {took:.1?}");
+    assert!(percent == 100 || took >= Worker::TURN_TIMEOUT, "a message has passed a turn that still hangs");
 
     // At full size, the span covers the end of the first deliveries, the receivers' timeouts and three waves of retries.
     let span = Duration::from_millis(size() * 2 / 5);
