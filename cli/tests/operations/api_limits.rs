@@ -21,10 +21,12 @@ fn send(addr: &str, request: &str) -> TcpStream {
     stream
 }
 
+#[cfg(target_os = "linux")]
 fn first_line(stream: &TcpStream) -> String {
     BufReader::new(stream).lines().next().and_then(Result::ok).unwrap_or_default()
 }
 
+#[cfg(target_os = "linux")]
 fn token_file() -> tempfile::NamedTempFile {
     let mut file = tempfile::NamedTempFile::new().unwrap();
     file.write_all(bearer().trim_start_matches("Bearer ").as_bytes()).unwrap();
