@@ -187,7 +187,8 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
             .count()
     };
     // Some messages pass each time that the receiver's turn has timed out. On a busy machine, the first time may be over.
-    let (percent, took) = (waiting().await, began.elapsed());
+    let percent = waiting().await;
+    let took = began.elapsed();
     println!("{percent} % of the senders wait after {took:.1?}");
     assert!(percent == 100 || took >= Worker::TURN_TIMEOUT, "a message has passed a turn that still hangs");
 
