@@ -128,8 +128,8 @@ fn start(names: &[&str], data: &Path) -> Outcome<Vec<Server>> {
     Ok(servers)
 }
 
-/// Lets a player into each room, and returns the number of all players.
-fn enter(servers: &mut [Server], rooms: &[ChildId]) -> Outcome<u64> {
+/// Lets a player into each room, prints the rooms under this heading, and returns the number of all players.
+fn enter(servers: &mut [Server], rooms: &[ChildId], heading: &str) -> Outcome<u64> {
     let mut players = 0;
     for room in rooms {
         let call = servers[0].node.call(room.clone(), "enter", TIMEOUT);
@@ -137,11 +137,11 @@ fn enter(servers: &mut [Server], rooms: &[ChildId]) -> Outcome<u64> {
         players += str::from_utf8(&answer?)?.parse::<u64>()?;
     }
 
+    println!("{heading}");
     for server in servers {
         let players: Vec<u64> = server.node.serving().map(|(_, room)| room.players).collect();
-        print!("{} {players:?}  ", server.node.node().member().node);
+        println!("  players in the rooms of {}: {players:?}", server.node.node().member().node);
     }
-    println!();
     Ok(players)
 }
 
@@ -155,19 +155,19 @@ fn play(data: &Path) -> Outcome<()> {
     let specs = rooms.iter().map(|id| ChildSpec::new(id.clone(), kind.clone(), []));
     let started = servers[0].node.start(specs);
     assert!(matches!(reply(&mut servers, started)?, Reply::Start(Ok(_))));
-    assert_eq!(enter(&mut servers, &rooms)?, 6);
+    assert_eq!(enter(&mut servers, &rooms, "Six rooms have started, and a player enters each.")?, 6);
 
     // n3 leaves, and its rooms keep their players.
     servers[2].node.leave(TIMEOUT);
     until(&mut servers, |servers| servers[2].node.has_left())?;
     servers.pop();
-    assert_eq!(enter(&mut servers, &rooms)?, 12);
+    assert_eq!(enter(&mut servers, &rooms, "n3 has left, and a second player enters each room.")?, 12);
 
     // Dropping a server closes its sockets, as a crash would.
     until(&mut servers, |servers| servers.iter().all(|server| server.node.is_saved()))?;
     drop(servers);
     let mut servers = start(&["n1", "n2"], data)?;
-    assert_eq!(enter(&mut servers, &rooms)?, 6);
+    assert_eq!(enter(&mut servers, &rooms, "After a crash of all, a player enters each empty room.")?, 6);
     Ok(())
 }
 
