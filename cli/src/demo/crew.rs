@@ -171,10 +171,10 @@ impl NodeProcesses {
         Ok(())
     }
 
-    /// Makes one node leave by closing its standard input, and waits for it to exit.
+    /// Makes one node leave, and waits for it to exit.
     pub(crate) fn leave(&mut self, name: &str) -> Outcome {
         if let Some(child) = locked(&self.running).get_mut(name) {
-            drop(child.stdin.take());
+            ask_to_leave(child);
         }
 
         let status = self.wait_for(name, Instant::now() + WAIT_LIMIT)?;
@@ -186,10 +186,10 @@ impl NodeProcesses {
         }
     }
 
-    /// Makes all nodes leave by closing their standard input, and waits for them to exit.
+    /// Makes all nodes leave together, and waits for them to exit.
     pub(crate) fn leave_all(&mut self) -> Outcome<Vec<(String, ExitStatus)>> {
         for child in locked(&self.running).values_mut() {
-            drop(child.stdin.take());
+            ask_to_leave(child);
         }
 
         let until = Instant::now() + WAIT_LIMIT;
@@ -232,6 +232,21 @@ impl Drop for NodeProcesses {
     fn drop(&mut self) {
         kill_all(&self.running);
     }
+}
+
+/// Sends SIGTERM. Closing standard input would force the leave: the node would not wait to learn that the others stop
+/// too, and would fail if it ends their quorum.
+#[cfg(unix)]
+fn ask_to_leave(child: &mut Child) {
+    use rustix::process::{Pid, Signal, kill_process};
+    // A process that does not end is reported by the wait for it.
+    let _ = kill_process(Pid::from_child(child), Signal::TERM);
+}
+
+/// This system has no signal for a single process, so the leave is forced.
+#[cfg(not(unix))]
+fn ask_to_leave(child: &mut Child) {
+    drop(child.stdin.take());
 }
 
 fn kill_all(running: &Running) {

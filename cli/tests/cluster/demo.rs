@@ -8,13 +8,15 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use crate::support::process::{PROGRAM, run};
 use crate::support::until;
 
-/// Runs the demo and asserts that all its checks pass.
+/// Runs the demo and asserts that all its checks pass, and that it forces no node to leave.
 fn holds(args: &[&str]) {
-    let output = run(&[&["demo"], args].concat());
+    let output = run(&[&["demo", "--verbose"], args].concat());
     let text = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{text}\n{}", String::from_utf8_lossy(&output.stderr));
+    let logs = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{text}\n{logs}");
     assert!(text.contains("checks held"), "{text}");
     assert!(!text.contains("FAILED"), "{text}");
+    assert!(!logs.contains("standard input was closed"), "{logs}");
 }
 
 #[test]
