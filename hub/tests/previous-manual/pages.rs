@@ -1,6 +1,6 @@
 //! The examples in the previous release's pages, as doc tests.
 
-#[path = "tests/manual/src/lib.rs"]
+#[path = "hub/tests/manual/src/lib.rs"]
 mod services;
 
 #[doc = include_str!("docs/core/embedding.md")]
