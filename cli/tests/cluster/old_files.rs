@@ -111,6 +111,17 @@ fn old_files_restore_changed_metadata() {
 }
 
 #[test]
+fn old_files_restore_appended_changes() {
+    for fixture in fixtures("appended") {
+        let (_dir, n1) = restore_alone(&fixture, &[]);
+        let places = agreed(&[&n1], 2_100);
+        assert!(!places.contains_key("c7"));
+        assert_eq!(add(&n1, "late", 0), 5);
+        assert_eq!(n1.get(&format!("{CHILDREN}/c8")).1["metadata"], json!({"tag": "blue"}));
+    }
+}
+
+#[test]
 fn old_files_allow_a_change_of_metadata_while_a_node_is_down() {
     let with_mark = fixtures("vouched").into_iter().map(|fixture| (fixture, "count"));
     for (fixture, child) in with_mark.chain([(fixtures("moved").remove(0), "c1")]) {
