@@ -57,7 +57,7 @@ struct Bench {
 }
 
 fn mark(view: u64) -> Mark {
-    Mark { view, number: 1, ballot: 0 }
+    Mark { view, roster: 0, number: 1, ballot: 0 }
 }
 
 fn member(at: usize) -> Member {
@@ -204,6 +204,9 @@ fn run(children: usize) {
                     token: counter,
                     role: Role::Active,
                     state: RowState::Running,
+                    rank: None,
+                    is_deposit: false,
+                    is_restart: false,
                 };
                 rows.entry(owner).or_default().push(row);
             }

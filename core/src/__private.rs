@@ -10,13 +10,13 @@ pub use crate::migration::WaitingState;
 pub use crate::migration::trials::RefusedState;
 pub use crate::node::extensions::{HubExt, NodeExt};
 pub use crate::node::leave;
+pub use crate::node::links::inbox::{Inbox, Turn};
 pub use crate::node::links::pulse::Pulse;
 pub use crate::node::links::survey::Survey;
 #[cfg(any(test, feature = "buggify"))]
 pub use crate::placement::Grant;
 pub use crate::util::invariant::CHECKS_INVARIANTS;
 pub use crate::util::{causes, compact, log, log_backoff};
-pub use crate::wire::version::PUSHES_SINCE;
 
 /// The choice among a name's addresses.
 pub mod choice {

@@ -50,7 +50,7 @@ fn costliest_messages() -> Vec<(&'static str, Vec<u8>)> {
     let memory = WireMemory::default();
     let hello = Hello {
         config: 0,
-        terms: fields.into(),
+        terms: process_hub_core::internals::WireTerms { shared: fields, ..Default::default() },
         phase: Phase::Ready,
         minted: Boot(1),
         position: None,

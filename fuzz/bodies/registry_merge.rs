@@ -211,7 +211,7 @@ impl Replica {
 
         let hello = Hello {
             config: self.hub.config().digest(),
-            terms: self.hub.config().fields().into(),
+            terms: Default::default(),
             phase: Phase::Ready,
             minted: from.boot,
             position: None,

@@ -2,7 +2,8 @@
 //! The decoder that shares a large payload with its frame agrees with the decoder that copies.
 
 use process_hub_core::driver::Packet;
-use process_hub_core::internals::{decode, encode};
+use process_hub_core::internals::{decode, encode, encode_in};
+use process_hub_core::wire::{ENCODING, VERSIONS};
 
 /// The smallest payload that shares the memory of its frame.
 const LARGE: u32 = 128 << 10;
@@ -25,10 +26,15 @@ fn round_trip(bytes: &[u8]) {
     let Ok(message) = decode(bytes) else { return };
     let mut again = Vec::new();
     encode(&message, &mut again).expect("a decoded message encodes");
-    assert!(again.len() <= bytes.len(), "the shortest form is not longer");
+    assert!(again.len() <= bytes.len() || bytes[0] != ENCODING, "the shortest form is not longer");
     assert_eq!(decode(&again).as_ref(), Ok(&message), "and is the same message");
 
     let mut fixed = Vec::new();
     encode(&message, &mut fixed).expect("for the second time");
     assert_eq!(fixed, again, "there is one encoding");
+
+    let mut older = Vec::new();
+    if encode_in(*VERSIONS.start(), &message, &mut older).is_ok() {
+        decode(&older).expect("the form of the older version decodes");
+    }
 }

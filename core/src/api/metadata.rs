@@ -1,13 +1,12 @@
 //! Changes to the metadata of a declared child.
 
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use crate::config::limits;
-use crate::id::{ChildId, HubId, NodeId};
+use crate::id::{ChildId, HubId};
 use crate::spec::MetaValue;
 
 /// Keys to set and to remove in a child's metadata. Other keys keep their values.
@@ -77,14 +76,6 @@ pub enum MetadataError {
         /// The bytes that the child's spec has room for.
         limit: usize,
     },
-    /// These nodes speak a protocol version that lacks the change. That is possible only while a release speaks two
-    /// [versions](crate::wire::VERSIONS).
-    #[error(
-        "the protocol version of {} lacks this change of metadata: upgrade those nodes, and start them without \
-         --max-protocol",
-        .0.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
-    )]
-    OlderRelease(Vec<NodeId>),
     /// The hub has no quorum on this node.
     #[error("hub `{0}` is locked on this node: ask a node that has the quorum")]
     Locked(HubId),

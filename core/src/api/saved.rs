@@ -7,6 +7,7 @@
 //! A large snapshot need not be written again for each change. [`Hub::begin_saving_after`](crate::Hub::begin_saving_after)
 //! yields only the changed children, in parts that a driver appends to the snapshot.
 
+pub(crate) mod attached;
 pub(crate) mod changes;
 pub(crate) mod files;
 
@@ -21,7 +22,7 @@ use crate::api::bounded;
 use crate::id::{Boot, HubId, Member};
 pub use crate::membership::disk::SavedState;
 use crate::spec::ChildSpec;
-use crate::wire::protocol::{WireAssign, WireAttached, WireContext, WireDot, WireEntry, WireMetadata};
+use crate::wire::protocol::{Assignment, WireAssign, WireAttached, WireContext, WireDot, WireEntry, WireMetadata};
 use crate::wire::{DecodeError, EncodeError, record};
 
 /// One part of a snapshot of the children that a hub should run. Its bytes ([`SavedPart::encode`]) do not depend on the
@@ -49,28 +50,18 @@ pub struct SavedPart {
     #[serde(with = "bounded::list")]
     pub(crate) entries: Vec<WireEntry>,
     /// The pins and the changed metadata of the children in `entries`.
+    #[serde(with = "attached")]
     pub(crate) assigns: WireAttached,
     /// Set if the part changes an earlier snapshot. Its range is then [`changes::NO_RANGE`].
     #[serde(skip)]
     pub(crate) change: Option<Change>,
 }
 
-/// The upper half of `context.lives` in a snapshot. This build only writes the mark. After a rollback, the previous
-/// release reads it, and without it refuses changes of metadata while a remembered node is down.
-const VOUCHING_MARK: u64 = 0x766f_7563;
-
 impl Saving {
     /// Whether this save has only the changes since the last one.
     #[must_use]
     pub fn is_change(&self) -> bool {
         self.changed.is_some()
-    }
-
-    /// Puts [`VOUCHING_MARK`] into all parts.
-    pub(crate) fn vouch(&mut self) {
-        for context in &mut self.contexts {
-            context.lives = (VOUCHING_MARK << 32) | (context.lives >> 32);
-        }
     }
 }
 

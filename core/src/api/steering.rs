@@ -256,10 +256,6 @@ pub enum Hindrance {
         "the hub has had {0} more nodes than take children now: bring them back or undrain them. If they are gone for good, change the setting for all"
     )]
     NodesAway(u32),
-    /// These members speak a protocol version that lacks the change. That is possible only while a release speaks two
-    /// [versions](crate::wire::VERSIONS).
-    #[error("an older protocol version is spoken by {}: finish the upgrade first", names(.0))]
-    OlderRelease(Vec<NodeId>),
     /// The hub has no quorum.
     #[error("the hub is locked: bring enough nodes back first")]
     Locked,

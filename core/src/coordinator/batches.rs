@@ -1,6 +1,6 @@
 //! Receives another member's stream of changes, and applies its batches in order.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 
 use smallvec::SmallVec;
@@ -14,7 +14,7 @@ use crate::step::outbox::resolve;
 use crate::step::{Step, truncate_error};
 use crate::sync::stream::Arrival;
 use crate::sync::{Channel, receive_rumor};
-use crate::wire::protocol::{Batch, HealRank, Phase, RowState, WireEntry, WireFailure, WireGrant};
+use crate::wire::protocol::{Batch, Phase, RowState, WireEntry, WireFailure, WireGrant};
 
 /// The defect `AnswerLate` omits the acknowledgement of one batch in this many.
 const ANSWER_LATE_PERIOD: u64 = 8;
@@ -160,10 +160,7 @@ impl Hub {
         let peer = self.site.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
         let is_behind = peer.is_some_and(|peer| peer.channel.inbound().is_stale_batch(batch));
         if let Some(host) = peer.and_then(|peer| peer.channel.inbound().host()) {
-            let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
-            let deposits: BTreeSet<u64> = batch.deposits.iter().copied().collect();
-            let ranks: BTreeMap<u32, HealRank> = batch.ranks.iter().copied().collect();
-            for (position, row) in (0..).zip(&batch.rows) {
+            for row in &batch.rows {
                 if is_behind {
                     reached!(RowBehindRumor);
                     self.site.registry.move_row_to_host(host, &Key::new(&row.id));
@@ -176,9 +173,9 @@ impl Hub {
                     let mut new = Row::new(host, dot, row.sequence, row.lineage, row.token);
                     new.role = row.role;
                     new.state = row.state;
-                    new.heal_rank = ranks.get(&position).copied();
-                    new.is_deposit = deposits.contains(&row.sequence);
-                    self.apply_row(step, from, Key::new(&row.id), new, restarted.contains(&row.sequence));
+                    new.heal_rank = row.rank;
+                    new.is_deposit = row.is_deposit;
+                    self.apply_row(step, from, Key::new(&row.id), new, row.is_restart);
                 }
             }
 

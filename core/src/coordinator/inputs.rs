@@ -68,8 +68,7 @@ pub enum HubInput {
     Linger(bool),
     /// Closes the hub on this node: it answers all waiting callers and sends `Bye` to the other members.
     Close,
-    /// The transport is congested and drops messages to this member, so the hub pauses its stream of changes to the
-    /// member.
+    /// The transport is congested and drops messages to this member, so the hub holds back its mail to the member.
     Congested(Member),
     /// The link to this member is no longer congested, or the route has changed. The hub then asks the member about
     /// calls that it has not answered.

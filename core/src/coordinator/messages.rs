@@ -1,15 +1,18 @@
 //! The messages of other members: who may send each, and the method or part that handles it.
 
 use crate::coordinator::Hub;
-use crate::driver::{CallKey, Effect};
+use crate::driver::{CallKey, Effect, Lane};
 use crate::id::{Member, NodeId};
 use crate::membership::peers::peer::Peer;
-use crate::membership::view::is_progress;
 use crate::migration::Header;
 use crate::step::{Delivery, Step};
 use crate::sync::compare::{Listing, answer_pull};
 use crate::time::Time;
-use crate::wire::protocol::HubMessage;
+use crate::wire::protocol::{HubMessage, Message};
+use crate::wire::v10::backlog::delays_marks;
+
+/// A message of the hub's lane that has this many bytes counts as its sender's progress towards a mark.
+const LARGE_MESSAGE_BYTES: usize = 16 << 10;
 
 impl Hub {
     /// Checks the sender of a message, and routes the message.
@@ -40,27 +43,24 @@ impl Hub {
             });
         }
 
-        let is_admitted = self.admits_message(peer, &body);
-        if self.awaits_marks() && is_progress(&body) {
-            self.note_link_progress(step.now, &from.node);
-        }
-
-        if is_admitted {
+        if self.admits_message(peer, &body) {
             self.route_message(step, from, body, delivery);
         }
     }
 
-    /// Keeps waiting for a member's mark, if the link has carried traffic that the mark may be queued behind.
-    pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId) {
-        if self.awaits_marks()
+    /// Keeps waiting for a member's mark, if the mark may be queued behind a message that the member has sent.
+    pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId, message: &Message) {
+        if self.site.view.is_complete() {
+            return;
+        }
+
+        // This hub's batches count anyway. The size stands for listings, and for the streams of other hubs.
+        let is_large = message.lane() == Lane::Hub && message.weight() >= LARGE_MESSAGE_BYTES;
+        if (is_large || delays_marks(self.site.protocol_with(from), message.lane()))
             && let Some(peer) = self.site.membership.peers_mut().get_mut(from)
         {
             peer.channel.note_barrier_progress(now);
         }
-    }
-
-    pub(crate) fn awaits_marks(&self) -> bool {
-        !self.site.view.is_complete()
     }
 
     /// Whether this node acts on such a message from this peer.
@@ -72,9 +72,7 @@ impl Hub {
             M::Hello(_) => !self.site.sync.is_restoring(),
             // These do not depend on the stream, so they keep working while two members resynchronize.
             M::Bye
-            | M::Call { .. }
-            | M::TracedCall { .. }
-            | M::CallWithTerms { .. }
+            | M::Call(_)
             | M::MailKept { .. }
             | M::Mail { .. }
             | M::CallReply { .. }
@@ -101,9 +99,7 @@ impl Hub {
                 self.calls.inquire(step, &self.site, &from);
                 self.send_suspects(step, &from);
             }
-            HubMessage::Call { .. }
-            | HubMessage::TracedCall { .. }
-            | HubMessage::CallWithTerms { .. }
+            HubMessage::Call(_)
             | HubMessage::MailKept { .. }
             | HubMessage::Mail { .. }
             | HubMessage::CallReply { .. }

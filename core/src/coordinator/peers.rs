@@ -113,15 +113,14 @@ impl Hub {
         self.calls.inquire(step, &self.site, member);
     }
 
-    /// Pauses the stream of changes to a member whose link is congested and drops messages.
+    /// Holds back the mail to a member whose link is congested and drops messages.
     pub(super) fn link_congested(&mut self, member: &Member) {
         if let Some(peer) = self.site.membership.peers_mut().of_mut(member) {
             peer.channel.set_congested(true);
         }
     }
 
-    /// Resumes the stream to a member after congestion, and repeats the hello or the acknowledgement that the link may
-    /// have dropped.
+    /// Repeats the messages that a congested link may have dropped. The report does not say which lane was full.
     pub(super) fn link_drained(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.site.membership.peers_mut().of_mut(member)
             && peer.channel.is_congested()

@@ -48,20 +48,21 @@ impl Hub {
         }
     }
 
-    /// Once this leaving node is idle and its first `Leaving` broadcast is acknowledged, broadcasts `Leaving` again.
-    /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
-    /// show that its answers have arrived.
-    pub(super) fn send_goodbye(&mut self, now: Time) {
-        self.calls.set_leaving(now, self.site.phase == Phase::Leaving);
-        if self.site.phase == Phase::Leaving
-            && !self.site.presence().has_sent_goodbye()
-            && self.is_idle_and_acknowledged()
-        {
+    /// Goes on with the goodbye of this leaving node, whenever it is idle and the members have all its changes.
+    pub(super) fn send_goodbye(&mut self, step: &mut Step<'_>) {
+        let is_leaving = self.site.phase == Phase::Leaving;
+        self.calls.set_leaving(step.now, is_leaving);
+        if !is_leaving {
+            return;
+        }
+
+        self.calls.repeat_goodbye(step, &self.site);
+        if self.is_idle_and_acknowledged() {
             invariant!(
                 self.site.supervisor.runs_none(),
                 "[goodbye] a node sends its goodbye while an instance may still answer"
             );
-            self.site.membership.send_goodbye(&mut self.outbox);
+            self.calls.advance_goodbye(step, &self.site);
         }
     }
 
@@ -69,7 +70,7 @@ impl Hub {
     /// replies.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        let has_parted = || self.site.presence().has_sent_goodbye() && self.is_idle_and_acknowledged();
+        let has_parted = || self.calls.has_finished_goodbye(&self.site) && self.is_idle_and_acknowledged();
         (self.is_leaving_locked_hub() || has_parted()) && self.site.disk().open_requests() == 0
     }
 

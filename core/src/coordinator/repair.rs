@@ -16,7 +16,6 @@ use crate::step::outbox::resolve;
 use crate::sync::compare::{AppliedListing, Listing, differing_ranges, list_range, repeat_removals};
 use crate::sync::{save_part, whole_context};
 use crate::wire::protocol::{Phase, WireContext};
-use crate::wire::version::SAVED_CHANGES_SINCE;
 
 /// 2^64 divided by the golden ratio. It spreads a small lineage over all bits of a digest.
 const LINEAGE_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -239,16 +238,14 @@ impl Hub {
     /// Starts a save of the declared children. Does not modify the hub.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
-        let mut saving = Saving {
+        Saving {
             writer: Member { node: self.site.me.node.clone(), boot: self.site.presence().start_boot() },
             contexts: whole_context(self.site.presence(), &self.site.registry),
             next_hash: Some(0),
             position: self.site.registry.journal().position(),
             changed: None,
             size: SavedSize::default(),
-        };
-        saving.vouch();
-        saving
+        }
     }
 
     /// Starts a save that may have only the changes since `last`, which is this hub's previous save. The driver appends
@@ -257,14 +254,8 @@ impl Hub {
     #[must_use]
     pub fn begin_saving_after(&self, last: &Saving) -> Saving {
         let mut saving = self.begin_saving();
-        if self.may_save_changes() {
-            saving.follow(last, &self.site.registry);
-        }
+        saving.follow(last, &self.site.registry);
         saving
-    }
-
-    fn may_save_changes(&self) -> bool {
-        self.protocol() >= SAVED_CHANGES_SINCE
     }
 
     /// Returns the next part of the save, of about 200 KiB; `None` after the last. The hub may handle inputs between
@@ -332,7 +323,6 @@ impl Hub {
             ^ self.site.registry.context().digest()
             ^ self.site.presence().incarnations().digest()
             ^ lineage
-            ^ u64::from(self.may_save_changes())
     }
 }
 

@@ -216,10 +216,6 @@ impl Hub {
         &self.site.supervisor
     }
 
-    pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
-        self.site.protocol_of(node)
-    }
-
     /// How many states this node has dropped although their children should still run. Each loss was reported by a
     /// [`MigrationFailed`](crate::hook::HookEvent::MigrationFailed) event.
     #[must_use]

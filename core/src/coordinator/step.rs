@@ -214,7 +214,7 @@ impl Hub {
         }
 
         // After the flush: a node without peers gets no acknowledgement that would cause another step.
-        self.send_goodbye(step.now);
+        self.send_goodbye(step);
         self.begin_comparisons(step);
     }
 }

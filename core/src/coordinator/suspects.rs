@@ -13,7 +13,6 @@ use crate::site::supervision::suspects::Loss;
 use crate::step::Step;
 use crate::step::work::{Job, Pass};
 use crate::wire::protocol::{HubMessage, Phase, RowState, WireSuspect};
-use crate::wire::version::SUSPECTS_SINCE;
 
 /// How many suspects one line of the log names.
 const MAX_NAMED: usize = 20;
@@ -82,7 +81,7 @@ impl Hub {
 
     /// A node that restarts has forgotten the child that has killed it.
     pub(super) fn send_suspects(&self, step: &mut Step<'_>, to: &Member) {
-        if !self.suspects.is_empty() && self.site.protocol_to(&to.node) >= SUSPECTS_SINCE {
+        if !self.suspects.is_empty() {
             step.send(to, HubMessage::Suspects(self.suspects.to_wire(step.now)));
         }
     }

@@ -123,7 +123,7 @@ impl Site {
 
     /// Lets all members mark the view, and completes it without a round.
     pub(crate) fn complete_view(&mut self) {
-        let mark = Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 0 };
+        let mark = self.view.mark(0);
         for peer in self.membership.peers_mut().values_mut() {
             peer.channel.replace_mark(Some(mark));
         }

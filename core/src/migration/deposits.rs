@@ -15,7 +15,6 @@ use crate::registry::Key;
 use crate::site::Site;
 use crate::step::Step;
 use crate::wire::protocol::{HandoverStep, RowState};
-use crate::wire::version::DEPOSITS_SINCE;
 
 /// How many holders await their states at once.
 const MAX_HOLDERS: usize = 256;
@@ -121,7 +120,7 @@ impl Migrations {
 
         // Otherwise the sender waits for this node's row.
         let (member, source) = &transfer.source_instance;
-        if site.view.has_member(member) && site.protocol_to(&member.node) >= DEPOSITS_SINCE {
+        if site.view.has_member(member) {
             let header = Header { from: member, source: *source, to: sequence, attempt: transfer.attempt };
             step.send(member, header.answer(&taker.key, HandoverStep::Keeps));
         }

@@ -2,7 +2,6 @@
 //! state of a duplicate that it supersedes.
 
 use alloc::boxed::Box;
-use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
@@ -19,7 +18,7 @@ use crate::migration::{
 use crate::registry::{Key, Registry, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
-use crate::wire::protocol::{Act, HandoverStep, HubMessage, RowState};
+use crate::wire::protocol::{Act, HandoverStep, HubMessage, RowState, WireOffer};
 
 /// The fields by which handover messages identify the transfer that they belong to.
 #[derive(Clone, Copy, Debug)]
@@ -87,15 +86,8 @@ impl Migrations {
     ) -> Option<HandoverAction> {
         let Header { source, to, attempt, .. } = header;
         let key = Key::new(id);
-        let (belongings, clock_offset) = match received {
-            HandoverStep::OfferWhole { belongings, sent_at, .. }
-            | HandoverStep::OfferWithPast { belongings, sent_at, .. } => {
-                (belongings, step.now.0.wrapping_sub(sent_at.0).cast_signed())
-            }
-            _ => ([0; 3], 0),
-        };
         let past = match &received {
-            HandoverStep::OfferWithPast { past, .. } => self.heal.receive_past(step.now, site, past),
+            HandoverStep::Offer(WireOffer { past: Some(past), .. }) => self.heal.receive_past(step.now, site, past),
             _ => Past::default(),
         };
 
@@ -107,18 +99,11 @@ impl Migrations {
             // All remaining kinds of message address an instance on this node. Ignore them if that instance does not
             // exist.
             _ if site.supervisor.get(to).is_none_or(|local| local.key != key) => {}
-            HandoverStep::Offer { len, checksum, why } => {
-                let state = StateIdentity::of(&site.with_pid_boot(&header.sender()), checksum, Vec::new());
-                let offer = Offer { source_instance: header.sender(), attempt, len, checksum, purpose: why, state };
-                return self.state_offered(step, site, &key, to, offer);
-            }
-            HandoverStep::OfferWithId { len, checksum, why, id, includes }
-            | HandoverStep::OfferWhole { len, checksum, why, id, includes, .. }
-            | HandoverStep::OfferWithPast { len, checksum, why, id, includes, .. } => {
+            HandoverStep::Offer(WireOffer { len, checksum, why, id, includes, belongings, sent_at, .. }) => {
                 let state = StateIdentity {
                     id,
                     belongings,
-                    clock_offset,
+                    clock_offset: step.now.0.wrapping_sub(sent_at.0).cast_signed(),
                     past,
                     included_ids: includes[includes.len().saturating_sub(MAX_RECEIVED_STATES)..].to_vec(),
                 };

@@ -18,7 +18,6 @@ use crate::step::Step;
 use crate::step::work::Work;
 use crate::time::{Time, earlier};
 use crate::wire::protocol::{Act, HubMessage, Phase, RowState};
-use crate::wire::version::DEPOSITS_SINCE;
 
 /// The time that a leave saves for the transfer of a state whose instance is slow to end.
 const LAST_TRANSFER: Duration = Duration::from_secs(1);
@@ -129,9 +128,7 @@ impl Migrations {
         }
 
         for peer in site.view_peers() {
-            if site.protocol_to(&peer.member.node) >= DEPOSITS_SINCE {
-                step.send(&peer.member, HubMessage::Depositing);
-            }
+            step.send(&peer.member, HubMessage::Depositing);
         }
         true
     }

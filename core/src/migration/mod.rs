@@ -121,8 +121,7 @@ pub(crate) struct ReceivedState {
     /// The instance that offered the state.
     source_instance: InstanceRef,
     checksum: u64,
-    /// The fencing token of the copy that produced the state. If an offer carries no id, only this token identifies a
-    /// kept state that is offered again in the name of another instance.
+    /// The fencing token of the copy that produced the state.
     token: Option<Token>,
     result: Result<(), SmolStr>,
     /// True if the state was given for a merge. False for a handover, whose sender may have resumed serving since.
@@ -207,6 +206,8 @@ pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
     takers: Takers,
+    /// When a chunk was last sent to each node, or acknowledged by it.
+    chunks_moved_at: BTreeMap<NodeId, Time>,
     /// The takers that try a waiting state again.
     retrying: BTreeSet<u64>,
     turns: turns::Turns,
@@ -297,6 +298,7 @@ impl Migrations {
 
     /// Retransmits to a member at once: a broken link may have lost the last messages.
     pub(crate) fn resend_to(&mut self, member: &Member, now: Time) {
+        self.chunks_moved_at.remove(&member.node);
         for sequence in self.sources.sending_to(member) {
             if let Some(sending) = self.sources.get_mut(sequence).and_then(|source| source.sending.as_mut()) {
                 sending.resend_at = now;

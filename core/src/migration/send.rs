@@ -10,6 +10,7 @@ use crate::migration::{HandoverAction, Header, InstanceRef, Migrations, RESEND_I
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 use crate::step::{Step, truncate_error};
+use crate::time::Time;
 use crate::wire::protocol::{HandoverStep, HealRank, HubMessage};
 
 /// The messages of a transfer that [`Migrations::send_chunks`] sends.
@@ -78,7 +79,6 @@ impl Migrations {
 
         source.is_proven_newest = false;
         let mut sending = Sending::new(to, token, why, step.now);
-        sending.has_state_id = merges_by_id(site);
         sending.is_deposited = receiver.is_some_and(|row| row.is_deposit);
         source.sending = Some(sending);
         self.send_chunks(step, site, sequence, Transmission::Next);
@@ -87,6 +87,10 @@ impl Migrations {
     pub(super) fn send_chunks(&mut self, step: &mut Step<'_>, site: &Site, sequence: u64, transmission: Transmission) {
         let now = step.now;
         let again = transmission == Transmission::Repeat;
+        if again && self.postpone_repeat(now, site, sequence) {
+            return;
+        }
+
         let wait = self.source(sequence).filter(|_| again).map(|source| {
             let kept_for = site.move_settings(&source.key).state_ttl;
             self.resend_interval().min(kept_for / 4).max(RESEND_INTERVAL)
@@ -116,9 +120,29 @@ impl Migrations {
             return;
         }
 
+        if parts.iter().any(|part| matches!(part, HandoverStep::Chunk { .. })) {
+            self.chunks_moved_at.insert(to.0.node.clone(), now);
+        }
         for part in parts {
             send_step(step, &key, sequence, attempt, &to, part);
         }
+    }
+
+    /// Puts off the repetition of chunks that wait on an open link, behind others that still move. A link reports its
+    /// losses, so a repetition would only add to its backlog. Returns whether it does.
+    fn postpone_repeat(&mut self, now: Time, site: &Site, sequence: u64) -> bool {
+        let Some(source) = self.sources.get_mut(sequence) else { return false };
+        let Some(sending) = source.sending.as_mut().filter(|sending| sending.has_chunks_under_way()) else {
+            return false;
+        };
+        let Some(peer) = site.peers.of(&sending.to.0) else { return false };
+        let Some(&moved_at) = self.chunks_moved_at.get(&peer.member.node) else { return false };
+
+        let is_moving = now < moved_at + peer.channel.resend_timeout();
+        if is_moving {
+            sending.resend_at = now + RESEND_INTERVAL;
+        }
+        is_moving
     }
 
     /// Whether an answer belongs to a transfer that is not committed yet.
@@ -139,10 +163,14 @@ impl Migrations {
         granted: u64,
     ) {
         let Some(source) = self.source_mut(sequence) else { return };
-        source.acknowledged(step.now, upto, granted);
+        let has_advanced = source.acknowledged(step.now, upto, granted);
         if granted == 0 && source.stage == Stage::Kept {
             // The receiver has no room yet: keep the state longer.
             source.stage_deadline = Some(step.now + site.move_settings(&source.key).state_ttl);
+        }
+
+        if has_advanced && let Some(node) = source.receiver().map(|receiver| receiver.node.clone()) {
+            self.chunks_moved_at.insert(node, step.now);
         }
         self.send_chunks(step, site, sequence, Transmission::Next);
     }

@@ -14,7 +14,7 @@ use crate::hashing::stable_hash;
 use crate::id::{Member, Token};
 use crate::registry::Key;
 use crate::time::Time;
-use crate::wire::protocol::{HandoverStep, WirePast};
+use crate::wire::protocol::{HandoverStep, WireOffer, WirePast};
 
 /// The driver's last report on a copy whose snapshot takes a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -166,15 +166,8 @@ impl Source {
             let why = sending.purpose.clone();
             let StateIdentity { id, included_ids: includes, belongings, clock_offset, .. } = self.identity.clone();
             let sent_at = Time(now.0.saturating_sub_signed(clock_offset));
-            parts.push(if let Some(past) = past.map(Box::new) {
-                HandoverStep::OfferWithPast { len, checksum, why, id, includes, belongings, sent_at, past }
-            } else if belongings != [0; 3] {
-                HandoverStep::OfferWhole { len, checksum, why, id, includes, belongings, sent_at }
-            } else if sending.has_state_id {
-                HandoverStep::OfferWithId { len, checksum, why, id, includes }
-            } else {
-                HandoverStep::Offer { len, checksum, why }
-            });
+            let past = past.map(Box::new);
+            parts.push(HandoverStep::Offer(WireOffer { len, checksum, why, id, includes, belongings, sent_at, past }));
         }
 
         while sending.sent < sending.window_end.min(state.len()) {
@@ -218,21 +211,24 @@ impl Source {
         parts
     }
 
-    /// Records that the receiver has all bytes up to `upto`, and has room up to `granted`.
-    pub(crate) fn acknowledged(&mut self, now: Time, upto: u64, granted: u64) {
+    /// Records that the receiver has all bytes up to `upto`, and has room up to `granted`. Returns whether it has
+    /// acknowledged further bytes.
+    pub(crate) fn acknowledged(&mut self, now: Time, upto: u64, granted: u64) -> bool {
         let len = self.bytes_held();
-        let Some(sending) = &mut self.sending else { return };
+        let Some(sending) = &mut self.sending else { return false };
 
         let upto = usize::try_from(upto).unwrap_or(usize::MAX).min(len);
         // Progress postpones the retransmission, but the final `Ack` does not: the `Taken` message that follows it may
         // already have been lost.
-        if upto > sending.acked && upto < len {
+        let has_advanced = upto > sending.acked;
+        if has_advanced && upto < len {
             sending.resend_at = now + RESEND_INTERVAL;
         }
 
         sending.acked = sending.acked.max(upto);
         sending.sent = sending.sent.max(sending.acked);
         sending.window_end = sending.window_end.max(usize::try_from(granted).unwrap_or(usize::MAX).min(len));
+        has_advanced
     }
 }
 
@@ -250,7 +246,6 @@ pub(crate) struct Sending {
     pub(super) has_receiver_served: Option<bool>,
     /// Whether the receiver's node takes the state as a deposit.
     pub(super) is_deposited: bool,
-    pub(super) has_state_id: bool,
     offered: bool,
     acked: usize,
     sent: usize,
@@ -259,6 +254,10 @@ pub(crate) struct Sending {
 }
 
 impl Sending {
+    pub(super) fn has_chunks_under_way(&self) -> bool {
+        !self.committed && self.sent > self.acked
+    }
+
     pub(crate) fn new(to: InstanceRef, token: (u32, u64), why: StateUse, now: Time) -> Self {
         let repeat_at = now + RESEND_INTERVAL;
         Self {
@@ -268,7 +267,6 @@ impl Sending {
             committed: false,
             has_receiver_served: None,
             is_deposited: false,
-            has_state_id: false,
             offered: false,
             acked: 0,
             sent: 0,

@@ -46,7 +46,7 @@ fn receiving(len: usize, checksum: u64) -> Transfer {
 /// Summarizes handover messages as (kind, offset, length).
 fn summarize(steps: &[HandoverStep]) -> Vec<(&'static str, usize, usize)> {
     let short = |step: &HandoverStep| match step {
-        HandoverStep::Offer { len, .. } => ("offer", 0, *len as usize),
+        HandoverStep::Offer(offer) => ("offer", 0, offer.len as usize),
         HandoverStep::Chunk { offset, bytes } => ("part", *offset as usize, bytes.len()),
         HandoverStep::Commit => ("commit", 0, 0),
         other => panic!("{other:?}"),

@@ -155,7 +155,7 @@ impl Node {
     pub(super) fn send_bye_if_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
         if self.closed_hubs.contains(&hub) && *body != HubMessage::Bye {
             let message = Message::Hub { hub, body: HubMessage::Bye };
-            effects.push(Effect::Send { to: from, lane: Lane::Bulk, message: Packet(message) });
+            effects.push(Effect::Send { to: from, lane: message.lane(), message: Packet(message) });
         }
     }
 
@@ -222,12 +222,11 @@ impl Node {
         let begin = effects.len();
         self.with_detector(effects, |detector, now, facts| detector.leave(now, facts));
 
-        // Send the goodbye through the ordinary queue (the bulk lane), so that it does not overtake the messages that
-        // the hubs sent as they closed.
+        // In the last lane, the goodbye overtakes none of the messages that the hubs sent as they closed.
         if has_closed {
             for effect in effects.iter_mut_from(begin) {
                 if let Effect::Send { lane, .. } = effect {
-                    *lane = Lane::Bulk;
+                    *lane = Lane::Mail;
                 }
             }
         }

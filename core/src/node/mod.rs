@@ -254,34 +254,20 @@ impl Node {
         }
     }
 
-    /// Whether the message may have delayed its sender's mark. A misdelivered message changes nothing.
-    fn is_link_progress(&self, message: &Message) -> bool {
-        match message {
-            Message::Hub { hub, body } => self.hubs.contains_key(hub) && crate::membership::view::is_progress(body),
-            Message::Relay { to, body, .. } => {
-                to.node != self.member().node && crate::membership::view::is_progress(body)
-            }
-            Message::Relayed { origin, body, .. } => {
-                origin != self.member() && crate::membership::view::is_progress(body)
-            }
-            other => matches!(other, Message::Part { .. }),
-        }
-    }
-
     fn message(&mut self, from: Member, message: Message, effects: &mut Effects) {
         self.detector.frame_received(self.now, &from, &message);
 
         // All hubs share the link, so one hub's traffic can delay another's mark.
-        if self.hubs.values().any(Hub::awaits_marks) && self.is_link_progress(&message) {
-            for hub in self.hubs.values_mut() {
-                hub.note_link_progress(self.now, &from.node);
-            }
+        for hub in self.hubs.values_mut() {
+            hub.note_link_progress(self.now, &from.node, &message);
         }
 
         match message {
             Message::Keepalive => {}
             Message::Ping => self.with_detector(effects, |detector, _, facts| detector.answer_ping(&from, facts)),
-            Message::Part { offset, bytes, is_last } => self.receive_part(from, offset, &bytes, is_last, effects),
+            Message::Part { is_state, offset, bytes, is_last } => {
+                self.receive_part((from, is_state), offset, &bytes, is_last, effects)
+            }
             Message::Swim(bytes) => {
                 self.with_detector(effects, |detector, now, facts| {
                     detector.receive_datagram(now, &from, &bytes, facts)
@@ -303,7 +289,7 @@ impl Node {
                     && origin != *self.member()
                     && !(body.is_farewell() && self.detector.route(&origin) == Route::Direct) =>
             {
-                self.relay_worked(&from, &origin, &hub);
+                self.detector.record_relayed(&from, &origin);
                 if !self.detector.is_up(&origin) {
                     self.with_detector(effects, |detector, now, facts| {
                         detector.relayed_from_down(now, &from, &origin, facts);
@@ -520,7 +506,7 @@ impl Node {
             Fact::Drained(member) => return Some(HubInput::Drained(member)),
             // A lost link also ends its congestion, since a relay may offer another route.
             Fact::LinkDown(member) => {
-                self.partial_messages.remove(&member);
+                self.partial_messages.retain(|(from, _), _| *from != member);
                 return Some(HubInput::Drained(member));
             }
             Fact::Send { to, message } => Effect::Send { to, lane: Lane::Probe, message: Packet(message) },

@@ -10,21 +10,26 @@ use crate::util::small_map::SmallMap;
 use crate::wire::codec;
 use crate::wire::protocol::Message;
 
-/// For each link, the bytes received so far of a message that arrives in parts. They are dropped with the link.
-pub(super) type PartialMessages = SmallMap<Member, Vec<u8>>;
+/// The sender of a part, and whether the part belongs to a state.
+type Source = (Member, bool);
+
+/// The bytes received so far of the messages that arrive in parts. They are dropped with their links.
+pub(super) type PartialMessages = SmallMap<Source, Vec<u8>>;
 
 impl Node {
     /// Appends a part that begins at `offset` in the encoded message. After the last part, handles the whole message.
     pub(super) fn receive_part(
         &mut self,
-        from: Member,
+        source: Source,
         offset: u32,
         bytes: &[u8],
         is_last: bool,
         effects: &mut Effects,
     ) {
+        let from = source.0.clone();
+
         // A first part discards the remains of an earlier message.
-        let earlier = self.partial_messages.remove(&from);
+        let earlier = self.partial_messages.remove(&source);
         let mut whole = earlier.filter(|_| offset > 0).unwrap_or_default();
 
         // If an earlier part is missing or the link is gone, drop the message. It is then lost like any other message
@@ -41,7 +46,7 @@ impl Node {
 
         whole.extend_from_slice(bytes);
         if !is_last {
-            self.partial_messages.insert(from, whole);
+            self.partial_messages.insert(source, whole);
             return;
         }
 

@@ -15,13 +15,12 @@ use crate::site::Site;
 use crate::step::work::Work;
 use crate::wire::protocol::RowState::{Kept, Running, Standby, Starting, Stopping};
 use crate::wire::protocol::{Act, Phase};
-use crate::wire::version::DEPOSITS_SINCE;
 
 impl Site {
     /// Whether another member stays, and can keep this node's states.
     pub(crate) fn has_keeper(&self) -> bool {
         let mut others = self.view.members().iter().filter(|(node, _)| **node != self.me.node);
-        others.any(|(_, seat)| seat.phase == Phase::Ready) && self.protocol() >= DEPOSITS_SINCE
+        others.any(|(_, seat)| seat.phase == Phase::Ready)
     }
 }
 
@@ -61,7 +60,7 @@ impl Placement {
 
         let from = only_state(claims).filter(|claim| site.view.is_leaving(claim.node))?;
         let is_unowned = wanted.owners.is_empty() && from.is_current_in(Kept);
-        if !(self.is_depositor(site, from.node) || is_unowned) || site.protocol() < DEPOSITS_SINCE {
+        if !(self.is_depositor(site, from.node) || is_unowned) {
             return None;
         }
 

@@ -100,7 +100,7 @@ impl Site {
             keeps_last_replica: waits_for_grants && self.view.wanted_copy_count() > 1 && !claims.iter().any(must_end),
             hands_over: way.hands_over,
             merges_surplus_state: self.config().partition == Partition::Divergence,
-            ranks_rivals: claims.len() > 1 && self.ranks_copies_of(key) && self.has_heal_ranks(),
+            ranks_rivals: claims.len() > 1 && self.ranks_copies_of(key),
             one_active: self.config().redundancy.model() == Model::ActivePassive,
             leased: self.config().partition.is_leased(),
             autonomous: self.config().migration == Migration::Autonomous,

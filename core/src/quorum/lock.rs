@@ -71,7 +71,7 @@ impl Quorum {
             self.abstains_until = fenced_at;
         }
 
-        self.own_mark = Some(Mark { view: view.hash(), number: view.epoch(), ballot: self.known().ballot });
+        self.own_mark = Some(view.mark(self.known().ballot));
         self.own_mark
     }
 

@@ -13,7 +13,6 @@ use crate::registry::{Key, Record, Registry, Row};
 use crate::site::supervision::Supervisor;
 use crate::sync::Synchronizer;
 use crate::wire::protocol::{Act, Phase, RowState};
-use crate::wire::version::RANKS_SINCE;
 
 /// This node as a place where children run. The hub changes this state, and lends it to the deciding parts for reading.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -163,11 +162,6 @@ impl Site {
     pub(crate) fn ranks_copies_of(&self, key: &Key) -> bool {
         let way = self.move_settings(key);
         self.may_have_rivals() && !self.is_autonomous() && (way.hands_over || !way.is_hot)
-    }
-
-    /// Whether all members publish ranks.
-    pub(crate) fn has_heal_ranks(&self) -> bool {
-        self.protocol() >= RANKS_SINCE
     }
 
     /// The boot of the row's node, if that node started the instance before it had met another.

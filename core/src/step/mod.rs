@@ -90,8 +90,9 @@ impl<'a> Step<'a> {
     }
 
     pub(crate) fn send(&mut self, to: &Member, body: HubMessage) {
+        let lane = body.lane();
         let message = Packet(Message::Hub { hub: self.hub.clone(), body });
-        self.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
+        self.fx.push(Effect::Send { to: to.clone(), lane, message });
     }
 
     /// Sends a message through the link's priority queue (the probe lane), so that it does not wait behind batches of

@@ -175,7 +175,7 @@ impl Outbox {
     }
 
     pub(crate) fn add_row(&mut self, registry: &Registry, id: &ChildId, row: &Row) {
-        self.reserve(id.as_str().len() + 32, self.open_batch.rows.len());
+        self.reserve(id.as_str().len() + 36, self.open_batch.rows.len());
         let dot = self.origin_table.dot(registry, row.dot());
         self.open_batch.rows.push(WireRow {
             id: id.clone(),
@@ -185,23 +185,19 @@ impl Outbox {
             token: row.token,
             role: row.role,
             state: row.state,
+            rank: row.heal_rank,
+            is_deposit: row.is_deposit,
+            is_restart: false,
         });
-
-        if let Some(rank) = row.heal_rank {
-            self.bytes += 8;
-            let position = u32::try_from(self.open_batch.rows.len() - 1).unwrap_or(u32::MAX);
-            self.open_batch.ranks.push((position, rank));
-        }
-        if row.is_deposit {
-            self.bytes += 9;
-            self.open_batch.deposits.push(row.sequence);
-        }
     }
 
-    /// Flags the instance that was just added to the batch as a restart.
+    /// Flags the row that was last added for this instance as a restart.
     pub(crate) fn flag_restart(&mut self, sequence: u64) {
-        self.bytes += 9;
-        self.open_batch.restarted.push(sequence);
+        let closed = self.closed_batches.iter_mut().map(|(batch, _)| batch);
+        let rows = closed.chain([&mut self.open_batch]).flat_map(|batch| &mut batch.rows);
+        if let Some(row) = rows.rev().find(|row| row.sequence == sequence) {
+            row.is_restart = true;
+        }
     }
 
     pub(crate) fn add_row_removal(&mut self, id: &ChildId, sequence: u64) {
@@ -216,12 +212,9 @@ impl Outbox {
 
     pub(crate) fn add_waiting_state(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
         let failure = self.reserve_failure(registry, id, dot, reason);
-        // The form for an older link is longer.
-        self.bytes += 24;
         self.open_batch.waiting.push(failure);
     }
 
-    /// Failures and waiting states share one list on an older link, and so share its limit.
     fn reserve_failure(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) -> WireFailure {
         let count = self.open_batch.failures.len() + self.open_batch.waiting.len();
         self.reserve(id.as_str().len() + reason.len() + 24, count);
@@ -452,7 +445,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_phase_and_mark_count_as_announced() {
-        let mark = |number| Repeat::Mark(Mark { view: 7, number, ballot: 0 });
+        let mark = |number| Repeat::Mark(Mark { view: 7, roster: 0, number, ballot: 0 });
         let mut outbox = Outbox::of(&HubConfig::new(HubId::new("hub").unwrap()));
         for (older, newer) in [(Repeat::Phase(Phase::Ready), Repeat::Phase(Phase::Leaving)), (mark(1), mark(2))] {
             assert!(!outbox.announces(older));

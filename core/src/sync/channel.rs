@@ -33,9 +33,7 @@ pub(crate) struct Channel {
     pub(super) round_trip: RoundTrip,
     /// Whether messages to the peer take an open link, and no relay.
     is_linked: bool,
-    /// The newest protocol version that the relays to the peer carry. `None` until a message has found no relay.
-    relay_protocol: Option<u16>,
-    /// The link to the peer drops messages, so the stream to it is paused.
+    /// The link to the peer drops messages, so mail to it is held back. The stream has a lane of its own, and goes on.
     congested: bool,
     /// When traffic with the peer last made progress towards its mark of the next view. The `barrier_timeout`, after
     /// which the peer is removed from the view, counts from this time.
@@ -57,7 +55,6 @@ impl Channel {
             position_to_ack: None,
             round_trip: RoundTrip::default(),
             is_linked: false,
-            relay_protocol: None,
             congested: false,
             barrier_progress_at: advanced_at,
             slow: false,
@@ -91,17 +88,6 @@ impl Channel {
         if core::mem::replace(&mut self.is_linked, is_linked) && !is_linked {
             self.round_trip = RoundTrip::default();
         }
-        if is_linked {
-            self.relay_protocol = None;
-        }
-    }
-
-    pub(crate) fn relay_protocol(&self) -> Option<u16> {
-        self.relay_protocol
-    }
-
-    pub(crate) fn set_relay_protocol(&mut self, version: u16) {
-        self.relay_protocol = Some(version);
     }
 
     /// How long the peer takes to answer on its link, with the backlogs of both nodes. Zero without a link.
@@ -230,10 +216,6 @@ impl Channel {
     }
 
     pub(crate) fn send(&self, step: &mut Step<'_>, batches: impl IntoIterator<Item = (u64, Arc<Batch>)>) {
-        if self.congested {
-            return;
-        }
-
         let Some(epoch) = self.outbound().map(Outbound::stream_epoch) else { return };
         for (number, batch) in batches {
             step.send(&self.to, HubMessage::Batch { epoch, number, batch });
@@ -345,7 +327,7 @@ impl Channel {
     /// Takes the position to acknowledge, if the next broadcast is sent to the peer.
     pub(super) fn take_piggyback_ack(&mut self) -> Option<(u32, u64)> {
         // The acknowledgement would wait behind the listing, or be lost with the stream.
-        let flows = !self.congested && self.outbound().is_some_and(|out| out.is_listing_complete() && !out.is_stuck());
+        let flows = self.outbound().is_some_and(|out| out.is_listing_complete() && !out.is_stuck());
         self.position_to_ack.take_if(|_| flows)
     }
 
@@ -375,10 +357,7 @@ impl Channel {
 
     /// When to retransmit the batches that the peer has not acknowledged.
     fn resend_deadline(&self) -> Option<Time> {
-        self.outbound
-            .as_ref()
-            .filter(|_| !self.congested)
-            .and_then(|out| out.deadline_after(self.resend_timeout()))
+        self.outbound()?.deadline_after(self.resend_timeout())
     }
 
     /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.

@@ -19,7 +19,7 @@ use crate::step::Step;
 use crate::sync::recipients::{Reached, choose};
 use crate::sync::stream::{Arrival, Outbound};
 use crate::sync::{Channel, StreamedState, Synchronizer};
-use crate::wire::protocol::{Batch, HubMessage, Phase};
+use crate::wire::protocol::{Batch, HubMessage};
 
 impl Synchronizer {
     /// Lets the log position jump, so that a receiver still on an old stream finds gossiped batches too far ahead to
@@ -48,9 +48,7 @@ pub(super) fn spread(
     };
 
     let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listing_complete);
-    // A goodbye takes each link, because its acknowledgement must show that the casts and replies on that link have arrived.
-    let is_goodbye = batch.phase == Some(Phase::Leaving);
-    let by_gossip = !is_goodbye && peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
+    let by_gossip = peers.values().filter(|peer| is_listed(&peer.channel)).count() > most;
     for Peer { channel, .. } in peers.values_mut() {
         match &mut channel.outbound {
             Some(out) if by_gossip && out.is_listing_complete() => {

@@ -5,8 +5,6 @@
     allow(unreachable_pub, reason = "the feature `internals` exports the functions")
 )]
 
-use alloc::borrow::Cow;
-use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
@@ -14,7 +12,8 @@ use bincode::config::{self, Config};
 use bincode::enc::write::Writer;
 
 use super::frame::{PREFIX, prefix};
-use super::version::{self, VERSIONS};
+use super::v10;
+use super::version::{self, PROTOCOL, VERSIONS};
 use crate::config::limits;
 use crate::wire::protocol::Message;
 
@@ -28,7 +27,7 @@ pub enum EncodeError {
     /// A field cannot be encoded.
     #[error("the message cannot be encoded: {0}")]
     Unsupported(String),
-    /// This protocol version has no such message, or this build does not support the version.
+    /// This build does not support the protocol version.
     #[error("the message cannot be encoded in protocol version {0}")]
     Version(u16),
 }
@@ -62,17 +61,17 @@ crate::debug_as_sentence!(EncodeError, DecodeError);
 /// When the message does not fit into a frame. `out` is then unchanged.
 #[cfg(any(test, feature = "internals", feature = "testing"))]
 pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    encode_in(version::PROTOCOL, message, out)
+    encode_in(PROTOCOL, message, out)
 }
 
-/// Appends `message` to `out` in a link's version, [`Peer::version`](super::Peer::version). Fields that this version
-/// lacks are left out.
+/// Appends `message` to `out` in a link's version, [`Peer::version`](super::Peer::version).
 ///
 /// # Errors
-/// When the message does not fit into a frame, or the version has no such message. `out` is then unchanged.
+/// When the message does not fit into a frame, or this build lacks the version. `out` is then unchanged.
 pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    match &message.in_version(version) {
-        Some(message) if VERSIONS.contains(&version) => encode_versioned(version, &**message, out),
+    match version {
+        PROTOCOL => encode_versioned(version, message, out),
+        v10::VERSION => encode_versioned(version, &v10::Message::from(message.clone()), out),
         _ => Err(EncodeError::Version(version)),
     }
 }
@@ -127,20 +126,11 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     }
 
     let (&first, body) = bytes.split_first().ok_or(DecodeError::Truncated)?;
-    let version = version::of_first_byte(first).ok_or(DecodeError::Version(first))?;
-
-    // A message is large, so it stays inside the result.
-    let mut decoded = decode_body::<Message>(body);
-    if let Ok(message) = &mut decoded {
-        // Reject content that the claimed version lacks: a node of that version could not have decoded it.
-        if !matches!(message.in_version(version), Some(Cow::Borrowed(_))) {
-            return Err(DecodeError::Malformed(format!("it has a part that protocol version {version} lacks")));
-        }
-        message.restore();
-        message.restore_from(version);
+    match version::of_first_byte(first) {
+        Some(PROTOCOL) => decode_body(body),
+        Some(v10::VERSION) => decode_body::<v10::Message>(body).map(Message::from),
+        _ => Err(DecodeError::Version(first)),
     }
-
-    decoded
 }
 
 /// The bincode configuration. Bincode counts a number's size in memory against its limit, and eight bytes in memory may

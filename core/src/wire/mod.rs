@@ -9,6 +9,7 @@ mod handshake;
 pub(crate) mod protocol;
 pub mod record;
 pub(crate) mod tail;
+pub(crate) mod v10;
 pub(crate) mod version;
 
 pub use codec::{DecodeError, EncodeError};

@@ -5,6 +5,7 @@
 //! and it is never accepted from another node.
 
 mod format_1_3;
+mod format_1_4;
 
 use alloc::vec::Vec;
 use core::ops::RangeInclusive;
@@ -18,8 +19,8 @@ use crate::driver::Input;
 use crate::id::Boot;
 use crate::time::Time;
 
-/// The version in which this build encodes steps: the second number of a record's format, as in 1.4.
-pub const VERSION: u16 = 4;
+/// The version in which this build encodes steps: the second number of a record's format, as in 1.5.
+pub const VERSION: u16 = 5;
 
 /// The versions that this build reads. A record states its version, and a reader rejects any other.
 pub const VERSIONS: RangeInclusive<u16> = 3..=VERSION;
@@ -134,6 +135,7 @@ impl RecordedStep {
     pub fn decode_in(version: u16, bytes: &[u8]) -> Result<(Self, usize), DecodeError> {
         let ((now, input), used) = match version {
             3 => format_1_3::decode(bytes)?,
+            4 => format_1_4::decode(bytes)?,
             VERSION => decode(bytes)?,
             _ => {
                 return Err(DecodeError::Malformed(alloc::format!("this release reads no steps of version {version}")));

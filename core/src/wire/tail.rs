@@ -1,7 +1,7 @@
 //! Encodes and decodes the large payload of a call, reply or datagram without copying it.
 //!
 //! Such a payload is the tail of its frame. So the head of the frame is the same message with a short payload, except
-//! for the payload's length. The bytes on the wire are those of [`codec`].
+//! for the payload's length. The bytes on the wire are those of [`codec`]. Links of an older version copy all payloads.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -10,8 +10,9 @@ use bytes::Bytes;
 
 use super::codec::{self, DecodeError, EncodeError};
 use super::frame::{PREFIX, prefix};
+use super::version::{ENCODING, PROTOCOL};
 use crate::config::limits;
-use crate::wire::protocol::{HubMessage, Message};
+use crate::wire::protocol::{HubMessage, Message, WireCall};
 
 /// The smallest payload that is not copied. A decoded payload keeps the whole buffer of its frame alive.
 const MIN_ZERO_COPY_LEN: usize = 128 << 10;
@@ -24,8 +25,7 @@ const LENGTH_PREFIX_LEN: usize = 5;
 fn tail(message: &mut Message) -> Option<&mut Bytes> {
     let Message::Hub { body, .. } = message else { return None };
     match body {
-        HubMessage::Call { payload, .. }
-        | HubMessage::CallWithTerms { payload, trace: None, .. }
+        HubMessage::Call(WireCall { payload, .. })
         | HubMessage::CallReply { reply: Ok(payload), .. }
         | HubMessage::Datagram { payload } => Some(payload),
         _ => None,
@@ -46,6 +46,10 @@ pub(crate) fn encode_frame(
     message: &mut Message,
     out: &mut Vec<u8>,
 ) -> Result<Option<Bytes>, EncodeError> {
+    if version != PROTOCOL {
+        return codec::encode_frame(version, message, out).map(|()| None);
+    }
+
     let large = tail(message).and_then(|payload| Some((length_prefix(payload.len())?, mem::take(payload))));
     let start = out.len();
     codec::encode_frame(version, message, out)?;
@@ -65,6 +69,10 @@ pub(crate) fn decode(frame: &Bytes) -> Result<Message, DecodeError> {
 }
 
 fn decode_large(frame: &Bytes) -> Option<Message> {
+    if frame.first() != Some(&ENCODING) {
+        return None;
+    }
+
     let mut heads = frame
         .get(..MIN_ZERO_COPY_LEN)?
         .windows(LENGTH_PREFIX_LEN)
@@ -78,7 +86,6 @@ fn decode_large(frame: &Bytes) -> Option<Message> {
     // empty payload could complete a number that has begun in the head.
     let mut message = codec::decode(&[&frame[..at], &[1, 0]].concat()).ok()?;
     *tail(&mut message).filter(|payload| payload.len() == 1)? = frame.slice(at + LENGTH_PREFIX_LEN..);
-    message.restore();
     Some(message)
 }
 
@@ -93,7 +100,7 @@ mod tests {
         let payload = Bytes::from(alloc::vec![252; len]);
         let id = ChildId::new("c".repeat(ChildId::MAX_LEN)).unwrap();
         let bodies = [
-            HubMessage::Call { number, id, sequence: u64::MAX - 9, reply: true, payload: payload.clone() },
+            HubMessage::Call(WireCall::plain(number, id, u64::MAX - 9, payload.clone())),
             HubMessage::CallReply { number, reply: Ok(payload.clone()) },
             HubMessage::Datagram { payload },
         ];

@@ -16,7 +16,7 @@ use proptest::test_runner::RngSeed;
 fn hello(config: &HubConfig, phase: Phase) -> Hello {
     Hello {
         config: config.digest(),
-        terms: config.fields().into(),
+        terms: Default::default(),
         phase,
         minted: Boot(1),
         position: None,
@@ -89,6 +89,9 @@ fn rows_of_a_joining_member_are_ignored() {
         token: 1,
         role: Role::Active,
         state: RowState::Running,
+        rank: None,
+        is_deposit: false,
+        is_restart: false,
     };
 
     let batch = Batch {
@@ -132,6 +135,9 @@ fn rows_per_member_are_capped() {
         token: sequence,
         role,
         state,
+        rank: None,
+        is_deposit: false,
+        is_restart: false,
     };
 
     let batches = (limits::ROWS / limits::BATCH + 3) as u64;

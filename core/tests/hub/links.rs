@@ -160,7 +160,7 @@ impl Net {
         let to = self.processes[to].node.member().clone();
         let Process { node, links, .. } = self.processes.get_mut(from).unwrap();
         let body = HubMessage::CallReply { number: 1, reply: Ok(Bytes::from(vec![0; 256 << 10])) };
-        let send = Effect::Send { to, lane: Lane::Bulk, message: Packet(Message::Hub { hub: hub_id(), body }) };
+        let send = Effect::Send { to, lane: Lane::Mail, message: Packet(Message::Hub { hub: hub_id(), body }) };
         for _ in 0..40 {
             drop(links.apply(self.now, node, send.clone()));
         }

@@ -6,11 +6,12 @@ use bytes::Bytes;
 use process_hub_core::driver::{LoadSample, StateUse, StopReason};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
-    Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, HealRank, Hello, HubMessage,
-    Keeping, Known, KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Refusal, Refusals, RowState, Snapshot,
-    Stamp, Standing, VersionedKey, VersionedMetadata, Wait, WireAbsence, WireAck, WireAssign, WireAttached, WireCast,
-    WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory,
-    WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireSuspect, WireTrace,
+    Act, Assignment, Batch, CallInquiry, CallReport, CallTerms, Callee, Form, HandoverStep, HealRank, Hello,
+    HubMessage, Keeping, Known, KnownKinds, MailRequest, Mark, Message, Pause, Prompt, Refusal, Refusals, RowState,
+    Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, Wait, WireAbsence, WireAck, WireAssign, WireAttached,
+    WireCall, WireCast, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife,
+    WireLoss, WireMemory, WireMetadata, WireOffer, WirePast, WireRow, WireSeen, WireStop, WireSuspect, WireTerms,
+    WireTrace,
 };
 use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
@@ -68,20 +69,21 @@ fn batch() -> Batch {
                 token: 9,
                 role: Role::Passive,
                 state,
+                rank: None,
+                is_deposit: false,
+                is_restart: true,
             })
             .to_vec(),
         gone: vec![WireGone { id: child("c3"), sequence: 4 }],
         failures: vec![WireFailure { id: child("c4"), dot: dot(4), reason: "no such kind".into() }],
         snapshot: Snapshot::Last,
         phase: Some(Phase::Leaving),
-        installed: Some(Mark { view: u64::MAX, number: 300, ballot: 2 }),
+        installed: Some(Mark { view: u64::MAX, roster: 0, number: 300, ballot: 2 }),
         assigns: vec![assign(1), assign(0)],
         pause: Some(Pause { version: 4, by: member("n2").node, paused: true }),
         attributes: Some(attributes()),
         log: 300,
         token: 300,
-        restarted: vec![5],
-        deposits: Vec::new(),
         waiting: Vec::new(),
         grants: Vec::new(),
         unreadable: Vec::new(),
@@ -90,41 +92,62 @@ fn batch() -> Batch {
         failing: Vec::new(),
         metadata: Vec::new(),
         refusals: None,
-        ranks: Vec::new(),
     }
 }
 
-/// A batch with one grant of each kind.
-pub(crate) fn deposits() -> Batch {
+/// A batch with a deposit's grant and a waiting state.
+fn deposits() -> Batch {
     let mut batch = grants(Vec::new());
     batch.grants.truncate(2);
     batch.grants[1].act = Some(Act::Hold);
-    batch.deposits = vec![5];
-    batch.ranks = vec![(0, HealRank::new(2, true, false))];
     batch.waiting = vec![WireFailure { id: child("c4"), dot: dot(4), reason: "connection refused".into() }];
     batch
 }
 
-pub(crate) fn offer_with_past() -> HandoverStep {
-    let age = std::time::Duration::from_secs(4);
-    let absent = vec![WireAbsence { node: process_hub_core::id::NodeId::new("n3").unwrap(), age, side: 2 }];
-    HandoverStep::OfferWithPast {
-        len: 1 << 26,
-        checksum: u64::MAX,
-        why: StateUse::Handover,
-        id: 1 << 60,
-        includes: vec![3, u64::MAX],
-        belongings: [1, 300, 70_000],
-        sent_at: process_hub_core::Time(1 << 40),
-        past: Box::new(WirePast {
-            began: Some(age),
-            changed: None,
-            rank: Some(HealRank::new(2, false, false)),
-            absent,
-        }),
+/// A batch whose rows differ in all facts that protocol 10 lists beside them.
+fn marked_rows() -> Batch {
+    let row = |sequence| WireRow { sequence, is_restart: false, ..batch().rows.remove(0) };
+    let rows = vec![
+        WireRow { is_restart: true, ..row(5) },
+        WireRow { is_deposit: true, ..row(6) },
+        WireRow { rank: Some(HealRank::new(2, true, false)), ..row(7) },
+    ];
+    let keeping = Keeping { awaits_return: true, is_full: true };
+    Batch {
+        rows,
+        refusals: Some(Arc::new(Refusals { keeping, ..Refusals::default() })),
+        ..batch()
     }
 }
 
+fn offer_with_id() -> WireOffer {
+    WireOffer {
+        includes: vec![3, u64::MAX],
+        ..WireOffer::plain(1 << 26, u64::MAX, StateUse::Handover, 1 << 60)
+    }
+}
+
+fn offer_whole() -> WireOffer {
+    WireOffer {
+        belongings: [1, 300, 70_000],
+        sent_at: process_hub_core::Time(1 << 40),
+        ..offer_with_id()
+    }
+}
+
+fn offer_with_past() -> WireOffer {
+    let age = std::time::Duration::from_secs(4);
+    let absent = vec![WireAbsence { node: member("n3").node, age, side: 2 }];
+    let past = WirePast {
+        began: Some(age),
+        changed: None,
+        rank: Some(HealRank::new(2, false, false)),
+        absent,
+    };
+    WireOffer { past: Some(Box::new(past)), ..offer_whole() }
+}
+
+/// A batch with one grant of each kind.
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
 
@@ -182,7 +205,6 @@ fn refusals() -> Batch {
         reason: "missing field".into(),
         children: vec![child("c1"), child("c2")],
         is_whole: true,
-        is_last_resort: false,
         retried: Some(child("c2")),
     };
     let refusals = Refusals {
@@ -215,10 +237,28 @@ fn memory() -> WireMemory {
     WireMemory { known: known(), names: vec![member("n1").node, member("n2").node], losses }
 }
 
+pub(crate) fn terms() -> WireTerms {
+    let field = |name: &str, value: &str| vec![(name.into(), value.into())];
+    WireTerms {
+        shared: field("partition", "divergence"),
+        wished: field("partition", "majority:3"),
+        generation: 1,
+        reach: 2,
+        votes: 3,
+        version: 4,
+        seen: 5,
+        ordered: Some("partition".into()),
+        orders: field("migration", "cold"),
+        overridden: field("migration", "hot"),
+        protocol: 10,
+        lone: 6,
+    }
+}
+
 fn hello() -> Hello {
     Hello {
         config: 0x0123_4567_89ab_cdef,
-        terms: vec![("distribution".into(), "consistent_hashing".into())].into(),
+        terms: terms(),
         phase: Phase::Joining,
         minted: Boot(7),
         position: Some((3, 4)),
@@ -284,13 +324,8 @@ fn mail(request: MailRequest) -> HubMessage {
 }
 
 fn bodies() -> Vec<HubMessage> {
-    let call = HubMessage::Call {
-        number: 11,
-        id: child("c1"),
-        sequence: 5,
-        reply: true,
-        payload: Bytes::from_static(b"add 3"),
-    };
+    let call = || WireCall::plain(11, child("c1"), 5, Bytes::from_static(b"add 3"));
+    let waiting = |form| CallTerms { form, wait: Wait::ForRoom(std::time::Duration::from_secs(5)) };
 
     vec![
         HubMessage::Hello(Box::new(hello())),
@@ -313,7 +348,7 @@ fn bodies() -> Vec<HubMessage> {
             batch: Arc::new(Batch { metadata: metadata(), ..failing() }),
         },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(refusals()) },
-        call,
+        HubMessage::Call(call()),
         reply(Ok(Bytes::from_static(b"3"))),
         reply(Err(CallError::NotFound(child("c1")))),
         reply(Err(CallError::UnknownHub(hub()))),
@@ -329,21 +364,15 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::LeaseRelease { round: 9 },
         HubMessage::Memory(memory()),
         HubMessage::Reset(memory()),
-        handover(HandoverStep::Offer { len: 1 << 26, checksum: u64::MAX, why: StateUse::Handover }),
-        handover(HandoverStep::Offer { len: 0, checksum: 7, why: StateUse::Merge { token: token() } }),
+        handover(HandoverStep::Offer(WireOffer::plain(1 << 26, u64::MAX, StateUse::Handover, 0))),
+        handover(HandoverStep::Offer(WireOffer::plain(0, 7, StateUse::Merge { token: token() }, 0))),
         handover(HandoverStep::Chunk { offset: 1 << 18, bytes: Bytes::from_static(b"state") }),
         handover(HandoverStep::Ack { upto: 1 << 18, granted: 1 << 20 }),
         handover(HandoverStep::Taken(Ok(()))),
         handover(HandoverStep::Taken(Err("no thanks".into()))),
         handover(HandoverStep::Commit),
         handover(HandoverStep::Abort),
-        handover(HandoverStep::OfferWithId {
-            len: 1 << 26,
-            checksum: u64::MAX,
-            why: StateUse::Handover,
-            id: 1 << 60,
-            includes: vec![3, u64::MAX],
-        }),
+        handover(HandoverStep::Offer(offer_with_id())),
         HubMessage::HistoryAsk { view: (u64::MAX, 4), since: 9 },
         HubMessage::History {
             view: (u64::MAX, 4),
@@ -357,32 +386,23 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Finishing { instances: vec![WireGone { id: child("c1"), sequence: 5 }] },
         HubMessage::Departure { ticket: Some(7), clock: 300, answer: true },
         HubMessage::Retire { epoch: 2, node: member("n3").node },
-        HubMessage::TracedCall {
-            number: 11,
-            id: child("c1"),
-            sequence: 5,
-            reply: true,
-            payload: Bytes::from_static(b"add 3"),
-            trace: trace(),
-        },
-        HubMessage::CallWithTerms {
-            number: 11,
-            id: child("c1"),
-            sequence: 5,
-            terms: CallTerms { form: Form::PinnedCast, wait: Wait::ForRoom(std::time::Duration::from_secs(5)) },
+        HubMessage::Call(WireCall { trace: Some(trace()), ..call() }),
+        HubMessage::Call(WireCall {
+            terms: waiting(Form::PinnedCast),
             kind: Some(Kind::new("counter").unwrap()),
             trace: Some(trace()),
-            payload: Bytes::from_static(b"add 3"),
+            ..call()
+        }),
+        HubMessage::Call(WireCall { timeout_ms: Some(5_000), ..call() }),
+        HubMessage::Call(WireCall { to: Callee::Keeper, terms: waiting(Form::Cast), ..call() }),
+        HubMessage::Call(WireCall { to: Callee::Service, ..call() }),
+        HubMessage::StartOnce {
+            number: 7,
+            spec: spec("c1", &[1, 2, 3]).into(),
+            timeout: std::time::Duration::from_secs(5),
         },
-        HubMessage::CallWithTerms {
-            number: 11,
-            id: child("c1"),
-            sequence: 5,
-            terms: CallTerms { form: Form::CallWithin(5_000), wait: Wait::Never },
-            kind: None,
-            trace: None,
-            payload: Bytes::from_static(b"add 3"),
-        },
+        mail(MailRequest::Hurry(10)),
+        HubMessage::Batch { epoch: 1, number: 2, batch: Arc::new(marked_rows()) },
         HubMessage::MailKept { id: child("c1") },
         mail(MailRequest::Parcel {
             kind: Kind::new("counter").unwrap(),
@@ -395,20 +415,12 @@ fn bodies() -> Vec<HubMessage> {
             kind: Kind::new("counter").unwrap(),
             casts: vec![WireCast { payload: "add 3".into(), trace: None }],
         }),
-        handover(HandoverStep::OfferWhole {
-            len: 1 << 26,
-            checksum: u64::MAX,
-            why: StateUse::Handover,
-            id: 1 << 60,
-            includes: vec![3, u64::MAX],
-            belongings: [1, 300, 70_000],
-            sent_at: process_hub_core::Time(1 << 40),
-        }),
+        handover(HandoverStep::Offer(offer_whole())),
         HubMessage::LeaveAccount(process_hub_core::status::LeaveAccount::default()),
         HubMessage::Depositing,
         HubMessage::Suspects(vec![WireSuspect { id: child("c1"), losses: 2, wait: std::time::Duration::from_secs(3) }]),
         handover(HandoverStep::Keeps),
-        handover(offer_with_past()),
+        handover(HandoverStep::Offer(offer_with_past())),
         HubMessage::Batch { epoch: 1, number: 2, batch: std::sync::Arc::new(deposits()) },
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
@@ -431,7 +443,12 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         Message::Relayed { origin: member("n3"), hub: hub(), body: ack() },
         Message::RelayFailed { to: member("n3") },
         Message::Ping,
-        Message::Part { offset: 65_536, bytes: Bytes::from_static(&[1, 2, 3]), is_last: true },
+        Message::Part {
+            is_state: false,
+            offset: 65_536,
+            bytes: Bytes::from_static(&[1, 2, 3]),
+            is_last: true,
+        },
     ];
 
     messages.extend(bodies().into_iter().map(|body| Message::Hub { hub: hub(), body }));
@@ -456,8 +473,11 @@ fn name(message: &Message) -> String {
 
 fn step_name(step: &HandoverStep) -> &'static str {
     match step {
-        HandoverStep::Offer { why: StateUse::Handover, .. } => "offer",
-        HandoverStep::Offer { why: StateUse::Merge { .. }, .. } => "offer_to_merge",
+        HandoverStep::Offer(offer) if offer.past.is_some() => "offer_with_past",
+        HandoverStep::Offer(offer) if offer.belongings != [0; 3] => "offer_whole",
+        HandoverStep::Offer(offer) if !offer.includes.is_empty() => "offer_with_id",
+        HandoverStep::Offer(offer) if offer.why == StateUse::Handover => "offer",
+        HandoverStep::Offer(_) => "offer_to_merge",
         HandoverStep::Chunk { .. } => "chunk",
         HandoverStep::Ack { .. } => "ack",
         HandoverStep::Taken(Ok(())) => "taken",
@@ -465,9 +485,6 @@ fn step_name(step: &HandoverStep) -> &'static str {
         HandoverStep::Commit => "commit",
         HandoverStep::Abort => "abort",
         HandoverStep::Keeps => "keeps",
-        HandoverStep::OfferWithId { .. } => "offer_with_id",
-        HandoverStep::OfferWhole { .. } => "offer_whole",
-        HandoverStep::OfferWithPast { .. } => "offer_with_past",
     }
 }
 
@@ -476,7 +493,8 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Hello(_) => "hello".into(),
         HubMessage::Suspects(_) => "suspects".into(),
         HubMessage::Depositing => "depositing".into(),
-        HubMessage::Batch { batch, .. } if !batch.deposits.is_empty() => "batch.deposits".into(),
+        HubMessage::Batch { batch, .. } if !batch.waiting.is_empty() => "batch.deposits".into(),
+        HubMessage::Batch { batch, .. } if batch.rows.iter().any(|row| row.is_deposit) => "batch.rows".into(),
         HubMessage::Batch { batch, .. } if batch.refusals.is_some() => "batch.refusals".into(),
         HubMessage::Batch { batch, .. } if !batch.metadata.is_empty() => "batch.metadata".into(),
         HubMessage::Listing { assigns, .. } if !assigns.metadata.is_empty() => "listing.metadata".into(),
@@ -492,10 +510,13 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Digests { .. } => "digests".into(),
         HubMessage::PullRange { .. } => "pull_range".into(),
         HubMessage::Listing { .. } => "listing".into(),
-        HubMessage::Call { .. } => "call".into(),
-        HubMessage::TracedCall { .. } => "traced_call".into(),
-        HubMessage::CallWithTerms { terms: CallTerms { form: Form::CallWithin(_), .. }, .. } => "call_within".into(),
-        HubMessage::CallWithTerms { .. } => "call_with_terms".into(),
+        HubMessage::Call(call) if call.to == Callee::Keeper => "cast_to_keeper".into(),
+        HubMessage::Call(call) if call.to == Callee::Service => "call_to_service".into(),
+        HubMessage::Call(call) if call.timeout_ms.is_some() => "call_within".into(),
+        HubMessage::Call(call) if call.kind.is_some() => "call_with_terms".into(),
+        HubMessage::Call(call) if call.trace.is_some() => "traced_call".into(),
+        HubMessage::Call(_) => "call".into(),
+        HubMessage::Mail { request: MailRequest::Hurry(_), .. } => "mail.hurry".into(),
         HubMessage::MailKept { .. } => "mail_kept".into(),
         HubMessage::Mail { request: MailRequest::Parcel { .. }, .. } => "mail.parcel".into(),
         HubMessage::Mail { request: MailRequest::Bundle { .. }, .. } => "mail.bundle".into(),

@@ -7,7 +7,7 @@ use process_hub_core::Hub;
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, Packet, Request, StateUse, StopReason};
 use process_hub_core::id::{RequestId, Token};
-use process_hub_core::internals::{HandoverStep, Hello, HubInput, HubMessage, Message};
+use process_hub_core::internals::{HandoverStep, Hello, HubInput, HubMessage, Message, WireOffer};
 use process_hub_core::request::{StartOptions, StopOptions, Target};
 use process_hub_core::spec::{ChildSpec, Restart};
 use process_hub_core::steering::Steer;
@@ -26,7 +26,7 @@ fn stopping_copy_acknowledges_a_merged_state() {
 
     let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
-    let offer = HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token } };
+    let offer = HandoverStep::Offer(WireOffer::plain(4, checksum, StateUse::Merge { token }, 1));
     let send_step = |moving: &mut Moving, step: HandoverStep| {
         let body = HubMessage::Handover { id: id("c"), source: 90, to: 1, attempt: 7, step };
         moving.input(&from, HubInput::Message { from: other.clone(), body });
@@ -322,7 +322,7 @@ fn undelivered_offer_does_not_block_a_move() {
 
     let token = Token { lineage: 0, counter: 1, node: one.node.clone(), boot: one.boot };
     let offers = |moving: &mut Moving, from: &process_hub_core::id::Member, name, to, len| {
-        let step = HandoverStep::Offer { len, checksum: 1, why: StateUse::Merge { token: token.clone() } };
+        let step = HandoverStep::Offer(WireOffer::plain(len, 1, StateUse::Merge { token: token.clone() }, len));
         let body = HubMessage::Handover { id: name, source: 90, to, attempt: 7, step };
         moving.input(&at, HubInput::Message { from: from.clone(), body });
     };

@@ -8,7 +8,7 @@ use process_hub_core::driver::{
     ChildEvent, Effect, Effects, ExitReason, Packet, Queued, Reply, Request, StateUse, StopReason,
 };
 use process_hub_core::id::{Boot, Member, Token};
-use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, Message};
+use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, Message, WireOffer};
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steer;
@@ -122,13 +122,7 @@ impl Moving {
         loop {
             if let Some((from, to, body)) = self.world.wires.pop_front() {
                 if self.busy
-                    && let HubMessage::Handover {
-                        id,
-                        source,
-                        to: at,
-                        attempt,
-                        step: HandoverStep::OfferWithId { .. } | HandoverStep::OfferWithPast { .. },
-                    } = &body
+                    && let HubMessage::Handover { id, source, to: at, attempt, step: HandoverStep::Offer(_) } = &body
                 {
                     let step = HandoverStep::Ack { upto: 0, granted: 0 };
                     let none =
@@ -604,7 +598,7 @@ fn oversized_or_corrupt_state_is_rejected() {
         moving.run();
     };
 
-    let offer = |len: u64| HandoverStep::Offer { len, checksum: 1, why: StateUse::Handover };
+    let offer = |len: u64| HandoverStep::Offer(WireOffer::plain(len, 1, StateUse::Handover, 1));
     send_step(&mut moving, &source, offer(limits::STATE as u64 + 1));
     send_step(&mut moving, &source, HandoverStep::Commit);
     send_step(&mut moving, &source, HandoverStep::Chunk { offset: 0, bytes: "x".into() });
@@ -635,11 +629,12 @@ fn snapshot_waits_for_a_pending_merge() {
     let token = Token { lineage: 0, counter: 1, node: other.node.clone(), boot: other.boot };
     let offer = |moving: &mut Moving, source: u64| {
         for step in [
-            HandoverStep::Offer {
-                len: 4,
-                checksum: process_hub_core::hashing::stable_hash(b"lost"),
-                why: StateUse::Merge { token: token.clone() },
-            },
+            HandoverStep::Offer(WireOffer::plain(
+                4,
+                process_hub_core::hashing::stable_hash(b"lost"),
+                StateUse::Merge { token: token.clone() },
+                source,
+            )),
             HandoverStep::Chunk { offset: 0, bytes: "lost".into() },
         ] {
             let body = HubMessage::Handover { id: id("c"), source, to: 1, attempt: 7, step };
@@ -680,7 +675,8 @@ fn concurrent_merge_offers_are_queued() {
     };
 
     let checksum = process_hub_core::hashing::stable_hash(b"lost");
-    let offer = |source| HandoverStep::Offer { len: 4, checksum, why: StateUse::Merge { token: token(source) } };
+    let offer =
+        |source| HandoverStep::Offer(WireOffer::plain(4, checksum, StateUse::Merge { token: token(source) }, source));
     let chunk = HandoverStep::Chunk { offset: 0, bytes: "lost".into() };
     send_step(&mut moving, 90, offer(90));
 

@@ -103,7 +103,7 @@ fn starts_below_a_closed_boot_are_renamed() {
             origins: vec![],
             dots: vec![],
             entries: vec![],
-            assigns: vec![].into(),
+            assigns: Default::default(),
         },
     );
     assert_eq!(hub.registry().len(), 1, "the local start survives n2's context");

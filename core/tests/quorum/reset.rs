@@ -232,7 +232,7 @@ fn ballot_never_wraps_around() {
         }
     }
 
-    let installed = Some(Mark { view: n1.hub.view_hash(), number: 100, ballot: u64::MAX });
+    let installed = Some(Mark { view: n1.hub.view_hash(), roster: 0, number: 100, ballot: u64::MAX });
     let batch = Batch {
         installed,
         snapshot: Snapshot::Last,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, Reply, Request};
 use process_hub_core::id::{Boot, Member, NodeId, Pid, RequestId};
-use process_hub_core::internals::{HubInput, HubMessage};
+use process_hub_core::internals::{CallTerms, Form, HubInput, HubMessage, Wait, WireCall};
 use process_hub_core::request::{CallError, StopOptions, Target};
 
 use crate::migration::steps::{Moving, cold};
@@ -15,7 +15,8 @@ use crate::world::{World, hub_id, id, node};
 /// `c0`.
 fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> usize {
     let sequence = world.live[&(id("c0"), host.clone())];
-    let body = HubMessage::Call { number, id: id("c0"), sequence, reply: false, payload: "x".into() };
+    let terms = CallTerms { form: Form::Cast, wait: Wait::Never };
+    let body = HubMessage::Call(WireCall { terms, ..WireCall::plain(number, id("c0"), sequence, "x".into()) });
     let mut effects = Effects::new();
     let input = HubInput::Message { from: from.clone(), body };
     world.hubs.get_mut(host).unwrap().step(world.now, input, &mut effects);
@@ -171,7 +172,7 @@ fn services_answer_in_a_locked_hub() {
     for name in ["hubless", "absent"] {
         assert_eq!(ask(&mut world, name), Reply::Call(Err(CallError::NotFound(id("echo")))));
     }
-    world.loses = Some(|_, _, body| matches!(body, HubMessage::Call { .. }));
+    world.loses = Some(|_, _, body| matches!(body, HubMessage::Call(_)));
     assert_eq!(ask(&mut world, "n2"), Reply::Call(Ok("x".into())), "a lost call is sent again");
 
     world.input("n1", HubInput::Congested(world.member("n2").unwrap()));

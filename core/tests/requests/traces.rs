@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use process_hub_core::driver::{ChildEvent, Effect, Queued, Request, SendOptions, Trace, TraceContext};
 use process_hub_core::id::RequestId;
-use process_hub_core::internals::{HubInput, HubMessage, WireTrace};
+use process_hub_core::internals::{CallTerms, Form, HubInput, HubMessage, Wait, WireCall, WireTrace};
 use process_hub_core::request::Target;
 
 use crate::migration::steps::{Moving, hot};
@@ -76,9 +76,9 @@ fn only_a_context_changes_the_message() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
     let to = moving.to.clone();
     moving.input(&to, call("local", Trace::new(None, ())));
-    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::CallWithTerms { trace: None, .. }))));
+    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::Call(WireCall { trace: None, .. })))));
     moving.input(&to, call("traced", trace("")));
-    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::CallWithTerms { trace: Some(_), .. }))));
+    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::Call(WireCall { trace: Some(_), .. })))));
 }
 
 #[test]
@@ -96,9 +96,9 @@ fn a_malformed_context_is_dropped_from_its_message() {
     ];
 
     for (number, (wire, expected)) in (1..).zip(cases) {
-        let trace = Arc::new(wire);
-        let body =
-            HubMessage::TracedCall { number, id: id("c"), sequence: 1, reply: false, payload: "x".into(), trace };
+        let trace = Some(Arc::new(wire));
+        let terms = CallTerms { form: Form::Cast, wait: Wait::Never };
+        let body = HubMessage::Call(WireCall { terms, trace, ..WireCall::plain(number, id("c"), 1, "x".into()) });
         moving.input(&host, HubInput::Message { from: from.clone(), body });
         assert_eq!(delivered(&mut moving), [expected]);
     }

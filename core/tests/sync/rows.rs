@@ -8,7 +8,7 @@ use process_hub_core::driver::{ChildEvent, Effect, Effects, ExitReason, Packet, 
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId, Token};
 use process_hub_core::internals::{
     Batch, HandoverStep, Hello, HubInput, HubMessage, Message, RowState, Snapshot, WireDot, WireEntry, WireGone,
-    WireMemory, WireRow,
+    WireMemory, WireOffer, WireRow,
 };
 use process_hub_core::request::{ChildFailure, StopOptions, StopOutcome, StopResult};
 use process_hub_core::spec::{ChildSpec, Role};
@@ -75,6 +75,9 @@ fn listing(epoch: u32, token: u64) -> HubMessage {
         token,
         role: Role::Active,
         state: RowState::Running,
+        rank: None,
+        is_deposit: false,
+        is_restart: false,
     };
 
     let batch = Batch {
@@ -173,6 +176,9 @@ fn stopped_while_the_other_goes(reports_next: bool) -> StopResult {
         token: 2,
         role: Role::Active,
         state: RowState::Running,
+        rank: None,
+        is_deposit: false,
+        is_restart: false,
     };
 
     let gone = vec![WireGone { id: ids[0].clone(), sequence: 5 }];
@@ -206,6 +212,9 @@ fn row(id: &str, sequence: u64) -> WireRow {
         token: sequence,
         role: Role::Active,
         state: RowState::Running,
+        rank: None,
+        is_deposit: false,
+        is_restart: false,
     }
 }
 
@@ -221,8 +230,8 @@ fn stale_stream_takes_no_copy_down() {
     assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
 
     let origins = vec![other()];
-    let restarted = vec![6];
-    let up = Arc::new(Batch { origins, restarted, log: 1, rows: vec![row("d", 6)], ..Batch::default() });
+    let rows = vec![WireRow { is_restart: true, ..row("d", 6) }];
+    let up = Arc::new(Batch { origins, log: 1, rows, ..Batch::default() });
     let rumor = HubMessage::Rumor { origin: other(), view: 0, told: Bytes::new(), batch: up.clone() };
     assert_eq!(receive(&mut hub, rumor), ["child_registered", "child_pid_updated"]);
 
@@ -292,7 +301,7 @@ fn ended_source_does_not_block_next_transfer() {
     let c = ChildId::new("c").unwrap();
     let token = Token { lineage: 0, counter: 1, node: other().node, boot: other().boot };
     let offer = |source| {
-        let step = HandoverStep::Offer { len: 9, checksum: 1, why: StateUse::Merge { token: token.clone() } };
+        let step = HandoverStep::Offer(WireOffer::plain(9, 1, StateUse::Merge { token: token.clone() }, 1));
         HubMessage::Handover { id: c.clone(), source, to: 1, attempt: 1, step }
     };
 

@@ -173,3 +173,16 @@ fn member_goes_when_the_third_gives_it_up() {
     world.run_for(BARRIER / 10);
     assert!(has_dropped(&world, "n3"));
 }
+
+#[test]
+fn member_stays_while_two_others_have_news() {
+    let mut world = World::new(&["n1", "n2", "n3", "n4"]);
+    add_backlog(&mut world);
+    world.request("n2", steer(Steer::Cordon));
+    world.request("n4", steer(Steer::Cordon));
+    world.hooks.clear();
+    world.run_for(90_000);
+
+    assert_eq!(world.hooks_of(HookKind::PreNodeLeave), []);
+    assert!(world.hubs.values().all(Hub::is_settled));
+}

@@ -6,10 +6,9 @@ use fuzz_bodies::frame_codec;
 use fuzz_bodies::wire_decode;
 use process_hub_core::config::limits;
 use process_hub_core::internals::{
-    Batch, CallTerms, Form, HubMessage, Keeping, Message, Refusals, Wait, WireContext, WireDot, WireEntry, WireSeen,
-    WireStop, decode, encode, encode_in,
+    Batch, HubMessage, Message, WireCall, WireContext, WireDot, WireEntry, WireSeen, WireStop, decode, encode,
 };
-use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, VERSIONS, write_frame};
+use process_hub_core::wire::{DecodeError, ENCODING, EncodeError, FrameError, FrameReader, write_frame};
 use proptest::prelude::*;
 
 use messages::{child, hub, member, one_of_each};
@@ -41,80 +40,6 @@ fn encoding_never_changes() {
     }
 }
 
-/// `tests/data/messages-9.txt` is the previous release's copy of that file, and is never written again.
-#[test]
-fn previous_version_keeps_its_bytes() {
-    let messages = one_of_each();
-    for line in include_str!("../data/messages-9.txt").lines() {
-        let (name, expected) = line.split_once(' ').unwrap();
-        let (_, message) = messages.iter().find(|(known, _)| known == name).unwrap();
-
-        let mut bytes = Vec::new();
-        encode_in(*VERSIONS.start(), message, &mut bytes).unwrap();
-        assert_eq!(hex(&bytes), expected, "{name}");
-        assert_eq!(decode(&bytes).as_ref(), Ok(message), "{name}");
-    }
-}
-
-#[test]
-fn previous_version_gets_waiting_states_but_no_deposits() {
-    let message = |batch: Batch| Message::Hub {
-        hub: hub(),
-        body: HubMessage::Batch { epoch: 1, number: 2, batch: batch.into() },
-    };
-    let mut bytes = Vec::new();
-    encode_in(*VERSIONS.start(), &message(messages::deposits()), &mut bytes).unwrap();
-    assert!(String::from_utf8_lossy(&bytes).contains("its state waits: connection refused"));
-
-    let mut expected = messages::deposits();
-    expected.deposits.clear();
-    expected.ranks.clear();
-    expected.grants.truncate(1);
-    assert_eq!(decode(&bytes), Ok(message(expected)));
-}
-
-#[test]
-fn previous_version_gets_calls_without_their_deadlines() {
-    let number = 1;
-    let id = child("c");
-    let sequence = 2;
-    let payload = bytes::Bytes::from_static(b"add 3");
-    let plain = HubMessage::Call { number, id: id.clone(), sequence, reply: true, payload: payload.clone() };
-    let terms = CallTerms { form: Form::CallWithin(5_000), wait: Wait::Never };
-    let body = HubMessage::CallWithTerms { number, id, sequence, terms, kind: None, trace: None, payload };
-
-    let mut bytes = Vec::new();
-    encode_in(*VERSIONS.start(), &Message::Hub { hub: hub(), body }, &mut bytes).unwrap();
-    assert_eq!(decode(&bytes), Ok(Message::Hub { hub: hub(), body: plain }));
-}
-
-#[test]
-fn previous_version_gets_an_offer_without_its_past() {
-    let [with_past, whole] = ["offer_with_past", "offer_whole"].map(|wanted| {
-        let (_, message) = one_of_each().into_iter().find(|(name, _)| name.ends_with(wanted)).unwrap();
-        let mut bytes = Vec::new();
-        encode_in(*VERSIONS.start(), &message, &mut bytes).unwrap();
-        bytes
-    });
-    assert_eq!(with_past, whole);
-}
-
-#[test]
-fn previous_version_gets_refusals_without_the_facts_of_kept_states() {
-    let message = |keeping: Keeping| {
-        let refusals = Refusals { version: 2, keeping, ..Refusals::default() };
-        let batch = Batch { refusals: Some(refusals.into()), ..Batch::default() };
-        Message::Hub { hub: hub(), body: HubMessage::Batch { epoch: 1, number: 2, batch: batch.into() } }
-    };
-    let keeping = Keeping { awaits_return: true, is_full: true };
-
-    for (version, expected) in [(*VERSIONS.start(), Keeping::default()), (*VERSIONS.end(), keeping)] {
-        let mut bytes = Vec::new();
-        encode_in(version, &message(keeping), &mut bytes).unwrap();
-        assert_eq!(decode(&bytes), Ok(message(expected)));
-    }
-}
-
 /// Regenerates the golden file. Do this only for a deliberate change of protocol.
 #[test]
 fn golden_file_is_written_on_request() {
@@ -130,12 +55,16 @@ fn golden_file_is_written_on_request() {
         // Each message is also a seed for the `wire_decode` fuzzer.
         std::fs::write(tests.join("../../fuzz/seeds/wire_decode").join(name), bytes).unwrap();
     }
+    for (name, bytes) in super::protocol_10::samples() {
+        std::fs::write(tests.join(format!("../../fuzz/seeds/wire_decode/v10.{name}")), bytes).unwrap();
+    }
     std::fs::write(tests.join("data/messages.txt"), lines).unwrap();
 }
 
 /// Mutations of valid messages: truncated, extended, spliced with another message, or with some bytes changed.
 fn near_messages() -> impl Strategy<Value = Vec<u8>> {
-    let all: Vec<Vec<u8>> = one_of_each().iter().map(|(_, message)| encoded(message)).collect();
+    let mut all: Vec<Vec<u8>> = one_of_each().iter().map(|(_, message)| encoded(message)).collect();
+    all.extend(super::protocol_10::samples().map(|(_, bytes)| bytes));
     let one = proptest::sample::select(all.clone());
     let other = proptest::sample::select(all);
     (
@@ -226,7 +155,7 @@ const MANY: [u8; 9] = [253, 255, 255, 255, 255, 255, 255, 255, 127];
 #[test]
 fn lengths_that_lie_are_refused() {
     let digests = HubMessage::Digests { round: 0, context: WireContext::default(), buckets: vec![] };
-    let call = HubMessage::Call { number: 1, id: child("c"), sequence: 1, reply: true, payload: vec![].into() };
+    let call = HubMessage::Call(WireCall::plain(1, child("c"), 1, vec![].into()));
     let [list, payload] = [digests, call].map(|body| forged(&Message::Hub { hub: hub(), body }));
     // The first field of a hub message is a string, the hub's name.
     let text = [&[ENCODING, 3][..], &MANY].concat();
@@ -301,7 +230,7 @@ fn oversized_message_fails_to_encode() {
 fn calls_and_replies_have_their_own_size_limit() {
     let call_of_len = |len| {
         let payload = vec![0; len].into();
-        let body = HubMessage::Call { number: 1, id: child("c"), sequence: 1, reply: true, payload };
+        let body = HubMessage::Call(WireCall::plain(1, child("c"), 1, payload));
         Message::Hub { hub: hub(), body }
     };
     let answered = |len| {
@@ -399,68 +328,4 @@ fn batch_with_grants_round_trips() {
         encode(&message, &mut bytes).unwrap();
         assert_eq!(decode(&bytes), Ok(message));
     }
-}
-
-#[test]
-fn forwarded_start_encodes_as_a_call() {
-    use process_hub_core::internals::HubMessage;
-
-    let spec = crate::messages::spec("c1", &[1, 2, 3]);
-    let timeout = std::time::Duration::from_millis(1_500);
-    let payload = bincode::serde::encode_to_vec((&spec, timeout), bincode::config::standard())
-        .unwrap()
-        .into();
-    let call = HubMessage::Call { number: 7, id: spec.id.clone(), sequence: u64::MAX, reply: true, payload };
-    let start = HubMessage::StartOnce { number: 7, spec: spec.into(), timeout };
-    let [call, start] = [call, start].map(|body| Message::Hub { hub: crate::messages::hub(), body });
-    assert_eq!(encoded(&start), encoded(&call));
-    assert_eq!(decode(&encoded(&call)), Ok(start));
-}
-
-#[test]
-fn hello_terms_keep_their_wire_names() {
-    use process_hub_core::internals::WireTerms;
-
-    let list = [
-        ("lease", "3s"),
-        ("shared partition", "divergence"),
-        ("wished partition", "majority:3"),
-        ("order replaces migration", "cold"),
-        ("overridden migration", "cold"),
-        ("settings generation", "0"),
-        ("settings reach", "2"),
-        ("settings votes", "3"),
-        ("settings version", "4"),
-        ("settings seen", "5"),
-        ("settings ordered", "partition"),
-        ("protocol", "9"),
-        ("lone instances", "6"),
-    ];
-    let field = |name: &str, value: &str| vec![(name.into(), value.into())];
-    let terms = WireTerms {
-        all: field("lease", "3s"),
-        shared: field("partition", "divergence"),
-        wished: field("partition", "majority:3"),
-        generation: Some(0),
-        reach: 2,
-        votes: 3,
-        version: 4,
-        seen: 5,
-        ordered: Some("partition".into()),
-        orders: field("migration", "cold"),
-        overridden: field("migration", "cold"),
-        protocol: Some(9),
-        lone: 6,
-    };
-    let format = bincode::config::standard();
-    let bytes = bincode::serde::encode_to_vec(&list[..], format).unwrap();
-    assert_eq!(bincode::serde::encode_to_vec(&terms, format).unwrap(), bytes);
-    assert_eq!(bincode::serde::decode_from_slice::<WireTerms, _>(&bytes, format).unwrap().0, terms);
-}
-
-#[test]
-fn a_hellos_field_on_older_nodes_is_no_setting() {
-    use process_hub_core::internals::WireTerms;
-
-    assert_eq!(WireTerms::from(vec![("older nodes".into(), "1".into())]), WireTerms::default());
 }

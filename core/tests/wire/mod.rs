@@ -3,5 +3,6 @@
 mod codec;
 mod handshake;
 mod parts;
+mod protocol_10;
 mod records;
 mod versions;

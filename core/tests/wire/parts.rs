@@ -22,6 +22,7 @@ fn link(is_up: bool) -> Input {
 
 fn part(offset: usize, bytes: &[u8], is_last: bool) -> Input {
     let part = Message::Part {
+        is_state: false,
         offset: offset.try_into().unwrap(),
         bytes: Bytes::copy_from_slice(bytes),
         is_last,
@@ -63,8 +64,18 @@ fn only_complete_messages_are_handled() {
 }
 
 #[test]
+fn a_state_and_mail_may_be_in_parts_at_once() {
+    let ping = encoded(&Message::Ping);
+    let state = Message::Part { is_state: true, offset: 0, bytes: "state".into(), is_last: false };
+    let state = Input::Message { from: member("n2"), message: Packet(state) };
+    let effects = after([part(0, &ping[..1], false), state, part(1, &ping[1..], true)]);
+    assert!(matches!(effects[..], [Effect::Send { message: Packet(Message::Keepalive), .. }]));
+}
+
+#[test]
 fn bad_parts_close_the_link() {
-    let nested = encoded(&Message::Part { offset: 0, bytes: encoded(&Message::Ping).into(), is_last: true });
+    let nested =
+        encoded(&Message::Part { is_state: false, offset: 0, bytes: encoded(&Message::Ping).into(), is_last: true });
     let half = vec![0; limits::FRAME / 2 + 1];
     for (inputs, why) in [
         (vec![part(0, &nested, true)], "a part within a part"),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::config::{HubConfig, HubOptions, limits};
 use process_hub_core::driver::{
-    Belongings, CallKey, ChildEvent, DropCause, ExitReason, Input, LinkEvent, Queued, Request, SearchEvent,
+    Belongings, CallKey, ChildEvent, DropCause, ExitReason, Input, LinkEvent, Packet, Queued, Request, SearchEvent,
     SendOptions, Trace, TraceContext,
 };
 use process_hub_core::id::{Boot, Member, Pid, RequestId};
@@ -200,11 +200,35 @@ fn variants_of_format_1_3_keep_their_meaning() {
     }
 }
 
-/// A change of these bytes needs a higher version, a reader of the old one, and a new fixture.
-#[test]
-fn inputs_keep_their_bytes_in_format_1_4() {
+fn all_inputs() -> Vec<Input> {
     let mut inputs = recorded_inputs();
     inputs.extend(further_inputs().into_iter().map(|(_, input)| input));
+    inputs
+}
+
+#[test]
+fn inputs_of_format_1_4_are_read() {
+    assert_steps(4, include_bytes!("../data/inputs-1.4.bin"), &all_inputs());
+}
+
+/// Those formats store a message as protocol 10 sends it, without the byte that names the version.
+#[test]
+fn messages_of_older_formats_are_read() {
+    let now_tag_and_sender = b"\xfb\x88\x13\x01\x02n2\x07";
+    for (_, bytes) in super::protocol_10::samples() {
+        let from = Member { node: node("n2"), boot: Boot(7) };
+        let input = [Input::Message { from, message: Packet::decode(&bytes).unwrap() }];
+        for version in [3, 4] {
+            assert_steps(version, &[now_tag_and_sender, &bytes[1..], &HASH.to_le_bytes()].concat(), &input);
+        }
+    }
+}
+
+/// A change of these bytes needs a higher version, a reader of the old one, and a new fixture.
+#[test]
+fn inputs_keep_their_bytes_in_format_1_5() {
+    let mut inputs = all_inputs();
+    inputs.push(Input::Message { from: Member { node: node("n2"), boot: Boot(7) }, message: Packet::KEEPALIVE });
 
     let mut written = Vec::new();
     for input in &inputs {
@@ -212,8 +236,13 @@ fn inputs_keep_their_bytes_in_format_1_4() {
         RecordedStep::close(HASH, &mut written);
     }
 
-    let stored = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/data/inputs-1.4.bin")).unwrap();
-    assert_steps(4, &stored, &inputs);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/data/inputs-1.5.bin");
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(path, &written).unwrap();
+    }
+
+    let stored = std::fs::read(path).unwrap();
+    assert_steps(5, &stored, &inputs);
     assert_eq!(written, stored);
 }
 
@@ -226,9 +255,9 @@ fn an_oversized_input_does_not_read_back() {
     assert!(!RecordedStep::reads_back(&bytes));
 }
 
-/// The default options of the release that has written the files.
+/// The default options of the release that has written the files, with the oldest protocol that this build speaks.
 fn recorded_options() -> HubOptions {
     let mut options = HubOptions::default();
-    options.max_protocol = 9;
+    options.max_protocol = 10;
     options
 }

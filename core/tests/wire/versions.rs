@@ -57,7 +57,7 @@ fn max_protocol_must_be_supported() {
     for version in [OLDEST - 1, PROTOCOL + 1] {
         let refused = open(version).unwrap_err().to_string();
         assert!(
-            refused.contains("max_protocol") && refused.contains("speaks protocol versions 9 to 10"),
+            refused.contains("max_protocol") && refused.contains("speaks protocol versions 10 to 11"),
             "{refused}"
         );
     }

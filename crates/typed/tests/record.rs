@@ -280,7 +280,12 @@ fn small() -> Vec<u8> {
 /// A change of the format needs a higher version, a reader of the old one, and a new fixture beside these.
 #[test]
 fn records_match_the_golden_file() {
-    let golden = include_bytes!("fixtures/small-1.4.phrec");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-1.5.phrec");
+    if std::env::var_os("UPDATE_GOLDEN").is_some() {
+        std::fs::write(path, small()).unwrap();
+    }
+
+    let golden = &std::fs::read(path).unwrap()[..];
     check_small(golden);
 
     let segment = Segment::open(golden).unwrap();
@@ -308,7 +313,8 @@ fn a_small_record_replays() {
 }
 
 #[test]
-fn records_of_format_1_3_are_read() {
+fn records_of_older_formats_are_read() {
+    check_small(include_bytes!("fixtures/small-1.4.phrec"));
     check_small(include_bytes!("fixtures/small.phrec"));
     check_small(include_bytes!("fixtures/small-driver.phrec"));
 }
@@ -335,7 +341,7 @@ fn invalid_record_files_give_clear_errors() {
     let mut newer = good.clone();
     newer[8] = 2;
     let message = Segment::open(&newer).unwrap_err().to_string();
-    assert!(message.contains("format 2.4, this program reads 1.3 to 1.4"), "{message}");
+    assert!(message.contains("format 2.5, this program reads 1.3 to 1.5"), "{message}");
 
     for cut in 0..good.len() {
         match Segment::open(&good[..cut]) {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use process_hub_core::hashing::{Ring, moved, stable_hash};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
-use process_hub_core::internals::{Batch, HubMessage, Message, WireDot, WireEntry, decode, encode};
+use process_hub_core::internals::{Batch, HubMessage, Message, WireCall, WireDot, WireEntry, decode, encode};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::wire::{Cookie, Handshake, HandshakeConfig, Step};
 
@@ -49,7 +49,7 @@ fn messages() -> Vec<(&'static str, Message)> {
     };
     let origins = vec![Member { node: node(1), boot: Boot(1_763_841_600_000) }];
     let batch = Batch { origins, starts: (0..30).map(entry).collect(), ..Batch::default() };
-    let call = HubMessage::Call { number: 9, id: id(7), sequence: 12, reply: true, payload: vec![0; 64].into() };
+    let call = HubMessage::Call(WireCall::plain(9, id(7), 12, vec![0; 64].into()));
     vec![
         ("keepalive", Message::Keepalive),
         ("call of 64 B", Message::Hub { hub: hub.clone(), body: call }),

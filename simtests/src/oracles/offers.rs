@@ -70,13 +70,6 @@ impl Offers {
 }
 
 fn offered_child(body: &HubMessage) -> Option<&ChildId> {
-    let HubMessage::Handover { id, step, .. } = body else { return None };
-    let is_offer = matches!(
-        step,
-        HandoverStep::Offer { .. }
-            | HandoverStep::OfferWithId { .. }
-            | HandoverStep::OfferWhole { .. }
-            | HandoverStep::OfferWithPast { .. }
-    );
-    is_offer.then_some(id)
+    let HubMessage::Handover { id, step: HandoverStep::Offer(_), .. } = body else { return None };
+    Some(id)
 }

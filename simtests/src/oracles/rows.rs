@@ -113,7 +113,7 @@ impl OwnRows {
 
             let real = if (row.state, row.token) == (RowState::Starting, 0) {
                 restarts()
-            } else if batch.deposits.contains(&row.sequence) {
+            } else if row.is_deposit {
                 // A deposit needs no instance, and its row must not claim one that works.
                 matches!(row.state, RowState::Standby | RowState::Kept) || instance == Some(&row.id)
             } else {

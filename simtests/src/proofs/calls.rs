@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::driver::{CallKey, ChildEvent, Effect, Input, Request};
 use process_hub_core::id::{Member, RequestId};
-use process_hub_core::internals::{CallReport, HubMessage};
+use process_hub_core::internals::{CallReport, HubMessage, WireCall};
 use process_hub_core::request::CallError;
 
 use super::{CheckContext, Event};
@@ -67,10 +67,7 @@ impl Caller {
             Event::Effect(Effect::Reply { id, .. }) => drop(self.open.remove(id)),
             // RESEND: no number is used twice, and a call is sent again only after "not here" or "missed". A
             // message that has waited gets a new highest number, since the host may count all lower ones as seen.
-            Event::Sent(
-                to,
-                HubMessage::Call { number, payload, .. } | HubMessage::CallWithTerms { number, payload, .. },
-            ) => {
+            Event::Sent(to, HubMessage::Call(WireCall { number, payload, .. })) => {
                 let call = self
                     .open
                     .values_mut()
@@ -114,7 +111,7 @@ impl Host {
     /// REPEAT: the frame of a delivered call has no effect when it arrives again, even after its caller was down.
     fn see_repeats(&mut self, at: &CheckContext<'_>, event: Event<'_>) {
         let call = match event {
-            Event::Received(from, &(HubMessage::Call { number, .. } | HubMessage::CallWithTerms { number, .. })) => {
+            Event::Received(from, &HubMessage::Call(WireCall { number, .. })) => {
                 self.repeated = self.delivered.get(&CallKey { caller: from.clone(), number }).cloned();
                 return self.repeated.iter().for_each(|_| at.check("REPEAT", true, String::new));
             }

@@ -131,9 +131,7 @@ impl Checks {
             }
             Event::Sent(member, HubMessage::Handover { source, to, step, .. }) => match step {
                 HandoverStep::Commit => drop(own.committed_standbys.insert(*source, (member.clone(), *to))),
-                HandoverStep::Offer { .. } | HandoverStep::OfferWithId { .. } | HandoverStep::OfferWhole { .. } => {
-                    own.check_kept_state_use(at, *source)
-                }
+                HandoverStep::Offer(_) => own.check_kept_state_use(at, *source),
                 _ => {}
             },
             Event::Received(from, HubMessage::HistoryAsk { since, .. }) => {

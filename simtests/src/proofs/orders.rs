@@ -37,7 +37,7 @@ struct Orders {
 #[derive(Debug, Default)]
 struct Entry {
     orders: Orders,
-    generation: Option<u64>,
+    generation: u64,
     /// The state that this step saves.
     saving: Option<SavedState>,
     /// The orders under which the node's disk was written, until the hub is open.
@@ -74,7 +74,7 @@ impl Checks {
             Event::Effect(Effect::Persist { state, .. }) => own.saving = Some(SavedState::clone(state)),
             Event::StepEnded => {
                 // At generation 0 a node writes no settings.
-                let state = own.saving.take().filter(|_| !ordered.is_empty() && own.generation > Some(0));
+                let state = own.saving.take().filter(|_| !ordered.is_empty() && own.generation > 0);
                 self.saved.extend(state.map(|state| (state, own.orders.clone())));
             }
             Event::Input(Input::Disk { last: Some(state), .. }) => {

@@ -28,7 +28,7 @@ struct NodeState {
     may_adopt: bool,
     /// The highest rank that the node has sent, or has received from a member.
     highest_rank: Option<Rank>,
-    offered: Option<(Member, Option<Rank>)>,
+    offered: Option<(Member, Rank)>,
     /// The ready members of the node's views under its present partition strategy.
     met_members: BTreeSet<Member>,
 }
@@ -36,8 +36,8 @@ struct NodeState {
 /// The generation of settings, how many members have had them, and how many nodes wish for them.
 type Rank = (u64, u32, u32);
 
-fn rank(terms: &WireTerms) -> Option<Rank> {
-    Some((terms.generation?, terms.reach, terms.votes))
+fn rank(terms: &WireTerms) -> Rank {
+    (terms.generation, terms.reach, terms.votes)
 }
 
 fn digest(fields: &[(impl AsRef<str>, impl AsRef<str>)]) -> u64 {
@@ -75,7 +75,7 @@ impl Checks {
             }
             // GENERATION: a node's hellos have no lower rank than its earlier ones, or than those of its members.
             Event::Sent(_, HubMessage::Hello(hello)) => {
-                let before = std::mem::replace(&mut own.highest_rank, rank(&hello.terms));
+                let before = own.highest_rank.replace(rank(&hello.terms));
                 at.check("GENERATION", before <= own.highest_rank, || {
                     format!("the node goes from {before:?} to {:?}", own.highest_rank)
                 });
@@ -88,7 +88,7 @@ impl Checks {
             }
             Event::StepEnded => {
                 if let Some((_, rank)) = own.offered.take().filter(|(from, _)| at.has_member(from)) {
-                    own.highest_rank = own.highest_rank.map(|own| own.max(rank.unwrap_or(own)));
+                    own.highest_rank = own.highest_rank.map(|own| own.max(rank));
                 }
 
                 let is_ready = |it: &&Member| {

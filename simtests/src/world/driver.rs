@@ -6,7 +6,7 @@ use process_hub_core::Node;
 use process_hub_core::driver::{ChildEvent, Effect, Input, LoadSample, Packet, Reply, StateUse};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId};
-use process_hub_core::internals::{HandoverStep, HubMessage, Message};
+use process_hub_core::internals::{HandoverStep, HubMessage, Message, WireOffer};
 
 use super::World;
 use super::context::context;
@@ -243,10 +243,7 @@ impl World {
                 }
                 HubMessage::Listing { .. } => Moment::Listing,
                 HubMessage::Handover {
-                    step:
-                        HandoverStep::OfferWithId { why: StateUse::Merge { .. }, .. }
-                        | HandoverStep::OfferWhole { why: StateUse::Merge { .. }, .. }
-                        | HandoverStep::OfferWithPast { why: StateUse::Merge { .. }, .. },
+                    step: HandoverStep::Offer(WireOffer { why: StateUse::Merge { .. }, .. }),
                     ..
                 } => Moment::Merge,
                 HubMessage::Handover { .. } => Moment::Move,

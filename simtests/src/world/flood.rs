@@ -14,7 +14,7 @@ use crate::oracles::seen::Seen;
 const FILLERS: u64 = 128;
 
 impl World {
-    /// Congests the link from `from` to `to` for about `span` microseconds. Probes pass between the fillers.
+    /// Congests the link from `from` to `to` for about `span` microseconds. The other lanes pass between the fillers.
     pub(crate) fn congest(&mut self, from: HostId, to: HostId, span: u64) {
         let Some(link) = self.open_link(from, to).filter(|link| !link.is_congested).cloned() else { return };
         if !self.net.flood(context!(self), link.socket, span / (FILLERS * 3 / 4)) {
@@ -24,7 +24,7 @@ impl World {
         self.notify_oracles(&Seen::Disturbed { host: from });
         for _ in 0..FILLERS {
             let message = Packet(Message::Swim(Bytes::from_static(&FILLER)));
-            self.apply_to_links(from, Effect::Send { to: link.member.clone(), lane: Lane::Bulk, message });
+            self.apply_to_links(from, Effect::Send { to: link.member.clone(), lane: Lane::Mail, message });
         }
     }
 

@@ -27,7 +27,7 @@ impl World {
         };
 
         let socket = link.socket;
-        let is_full = link.is_congested && lane == Lane::Bulk;
+        let is_full = link.is_congested && lane == Lane::Mail;
         self.sent[host] += 1;
 
         if let Some(pulse) = self.pulse(host, socket) {
@@ -66,7 +66,7 @@ impl World {
     /// Checks that a message survives its encoding, in runs that have `codec` enabled. Any run checks its calls, since
     /// few of them are large.
     fn check_codec(&mut self, message: &Message) {
-        if let Message::Hub { body: HubMessage::Call { .. } | HubMessage::CallWithTerms { .. }, .. } = message
+        if let Message::Hub { body: HubMessage::Call(_), .. } = message
             && !super::codec::agrees_without_copy(message)
         {
             self.observer

@@ -78,7 +78,7 @@ fn traced_event(mut event: ChildEvent) -> ChildEvent {
     event
 }
 
-/// Steps a node. A large message arrives in two parts, as on a link that also carries small calls.
+/// Steps a node. A large message arrives in two parts, as on a slow link.
 pub(super) fn step_in_parts(node: &mut Node, now: Time, input: Input, effects: &mut Effects) {
     let mut whole = Vec::new();
     let from = match input {
@@ -91,7 +91,7 @@ pub(super) fn step_in_parts(node: &mut Node, now: Time, input: Input, effects: &
     let mut first = Bytes::from(whole);
     let last = first.split_off(PART);
     for (offset, bytes, is_last) in [(0, first, false), (PART as u32, last, true)] {
-        let message = Packet(Message::Part { offset, bytes, is_last });
+        let message = Packet(Message::Part { is_state: false, offset, bytes, is_last });
         node.step(now, Input::Message { from: from.clone(), message }, effects);
     }
 }

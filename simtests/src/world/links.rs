@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use process_hub_core::Node;
 use process_hub_core::driver::{DialFailure, Effect, Input, LinkEvent};
 use process_hub_core::id::Member;
-use process_hub_core::internals::Message;
+use process_hub_core::internals::{Message, decode};
 use process_hub_core::links::{LinkId, Links, Socket as Job};
 use process_hub_core::wire::{Cookie, HandshakeConfig, VERSIONS};
 
@@ -24,6 +25,8 @@ pub(crate) struct LinkDriver {
     sockets: BTreeMap<LinkId, SocketId>,
     /// The link to each peer, as `links` has reported it.
     pub(super) open: BTreeMap<HostId, OpenLink>,
+    /// The parts that each socket has read of a state, and of other mail.
+    parts: BTreeMap<(SocketId, bool), Vec<u8>>,
     needs_write: bool,
     is_pumping: bool,
     timer: Timer,
@@ -34,6 +37,19 @@ pub(crate) struct OpenLink {
     pub(super) socket: SocketId,
     pub(super) member: Member,
     pub(super) is_congested: bool,
+}
+
+impl LinkDriver {
+    /// Returns a whole message, since the oracles must see those. `step_in_parts` lets the node join parts.
+    fn join_parts(&mut self, socket: SocketId, frame: Bytes) -> Option<Bytes> {
+        let Ok(Message::Part { is_state, bytes, is_last, .. }) = decode(&frame) else { return Some(frame) };
+        self.parts.entry((socket, is_state)).or_default().extend(bytes);
+        if is_last {
+            self.parts.remove(&(socket, is_state)).map(Bytes::from)
+        } else {
+            None
+        }
+    }
 }
 
 /// A seed for nonces or a channel binding, which differs for each pair of numbers.
@@ -54,6 +70,7 @@ impl World {
             links: Links::new(config, unique_bytes(host as u64, this.incarnation.into())),
             sockets: BTreeMap::new(),
             open: BTreeMap::new(),
+            parts: BTreeMap::new(),
             needs_write: false,
             is_pumping: false,
             timer: Timer::default(),
@@ -143,7 +160,11 @@ impl World {
 
         while let Some((driver, _)) = self.link_driver(host) {
             match (driver.links.next_input(), read) {
-                (Some(Input::Frame { from, bytes }), Some(id)) => self.receive(host, id, from, bytes),
+                (Some(Input::Frame { from, bytes }), Some(id)) => {
+                    if let Some(whole) = driver.join_parts(id, bytes) {
+                        self.receive(host, id, from, whole);
+                    }
+                }
                 (Some(Input::Link(event)), _) => {
                     self.note_link_event(host, read, &event);
                     self.report_dial(host, &event);

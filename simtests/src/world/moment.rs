@@ -119,7 +119,7 @@ impl Moment {
     /// The step at which a fault of either end interrupts this message.
     pub(super) fn of_exchange(body: &HubMessage) -> Option<Self> {
         Some(Self::Recovery(match body {
-            HubMessage::Call { .. } | HubMessage::CallWithTerms { .. } | HubMessage::Mail { .. } => {
+            HubMessage::Call(_) | HubMessage::Mail { .. } => {
                 return Some(Self::Call);
             }
             HubMessage::Batch { number: 0, .. } | HubMessage::Resync { .. } => Recovery::Stream,

@@ -133,7 +133,7 @@ impl World {
 
             let has_room = link.is_some_and(|link| !link.is_congested);
             if has_room {
-                effects.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
+                effects.push(Effect::Send { to: to.clone(), lane: Lane::Mail, message });
             }
 
             has_room
@@ -187,7 +187,7 @@ impl World {
                 match open.get_mut(from)?.receive(now, message, deliver)? {
                     Taken::Delivered => "shortcut_delivered",
                     Taken::Confirm(message) => {
-                        effects.push(Effect::Send { to: from.clone(), lane: Lane::Bulk, message });
+                        effects.push(Effect::Send { to: from.clone(), lane: Lane::Mail, message });
                         "shortcut_confirmed"
                     }
                     Taken::Answered(id, reply) => {

@@ -297,13 +297,18 @@ pub enum Effect {
     },
 }
 
-/// Which queue of a link a message goes to.
+/// Which queue of a link a message goes to. A [`SendQueue`](crate::links::SendQueue) lets each lane overtake the later
+/// ones. A driver may also keep all lanes but the first in one order, but then a backlog of mail delays every move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// Probes, keep-alives and leases. These are small and never wait behind bulk messages.
+    /// Probes, keep-alives and leases. These are small and wait behind nothing.
     Probe,
-    /// Everything else, in order.
-    Bulk,
+    /// The hub's own messages: the registry's changes, the marks of views, and the orders and answers of moves.
+    Hub,
+    /// The states of moving children.
+    State,
+    /// Users' calls, casts, replies and events, and the messages that must follow them.
+    Mail,
 }
 
 /// Why an instance is stopped.

@@ -338,8 +338,8 @@ pub enum LinkEvent {
         /// the dialling node must not assume that it is alone.
         node: Option<NodeId>,
     },
-    /// The link's send queue is full and drops messages. The core holds changes back until the queue drains or the link
-    /// closes.
+    /// A lane of the link's send queue is full and drops messages. The core holds its mail back until the queue drains or
+    /// the link closes, and then repeats the lost messages.
     Congested {
         /// The peer.
         member: Member,

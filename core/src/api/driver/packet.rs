@@ -4,19 +4,18 @@ use alloc::vec::Vec;
 use core::fmt;
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
-use super::{DropCause, Input};
+use super::{DropCause, Input, Lane};
 use crate::id::Member;
 use crate::wire::protocol::{Form, Message};
-use crate::wire::{DecodeError, EncodeError, codec, tail};
+use crate::wire::{DecodeError, EncodeError, PROTOCOL, bounded, codec, tail, v10};
 
 /// A message from one node to another. It is opaque: a driver queues, encodes and decodes it, and only nodes read it.
 ///
-/// The serde implementations are for flight records (saved logs of a node's inputs). To send a packet on a link, use
-/// [`Packet::encode_frame`].
-#[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(transparent)]
+/// The serde implementations are for flight records (saved logs of a node's inputs). They store the encoded message,
+/// whose first byte names its protocol version. To send a packet on a link, use [`Packet::encode_frame`].
+#[derive(Clone, PartialEq, Eq, Hash)]
 pub struct Packet(#[cfg(feature = "internals")] pub Message, #[cfg(not(feature = "internals"))] pub(crate) Message);
 
 /// The kind of a [`Packet`], for logs and viewers. The `Debug` text of a message's body may change with any release.
@@ -50,10 +49,10 @@ impl Packet {
     }
 
     /// Appends the message to `out`, encoded in a link's protocol version,
-    /// [`Peer::version`](crate::wire::Peer::version). Fields that this version lacks are left out.
+    /// [`Peer::version`](crate::wire::Peer::version).
     ///
     /// # Errors
-    /// When the message does not fit into a frame, or the version has no such message. `out` is then unchanged.
+    /// When the message does not fit into a frame, or this build lacks the version. `out` is then unchanged.
     pub fn encode(&self, version: u16, out: &mut Vec<u8>) -> Result<(), EncodeError> {
         codec::encode_in(version, &self.0, out)
     }
@@ -87,6 +86,13 @@ impl Packet {
         self.0.is_urgent()
     }
 
+    /// Whether the receiver of a link of this version may handle this packet ahead of the mail that has arrived earlier.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn goes_ahead(&self, version: u16) -> bool {
+        self.0.lane() != Lane::Mail && !v10::backlog::lacks_lanes(version)
+    }
+
     /// The input with which a driver reports that its link has dropped this packet. `None` unless the packet has a cast,
     /// since the node repairs all other losses.
     #[must_use]
@@ -114,6 +120,20 @@ impl Packet {
             Message::Relayed { origin, body, .. } => Contents::Relayed(origin, body),
             _ => Contents::Other,
         }
+    }
+}
+
+impl Serialize for Packet {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        let mut bytes = Vec::new();
+        self.encode(PROTOCOL, &mut bytes).map_err(ser::Error::custom)?;
+        to.serialize_bytes(&bytes)
+    }
+}
+
+impl<'de> Deserialize<'de> for Packet {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::decode(&bounded::bytes(from)?).map_err(de::Error::custom)
     }
 }
 

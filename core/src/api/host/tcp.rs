@@ -9,8 +9,8 @@ pub const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 /// socket with unread data resets the connection, and discards unsent data (RFC 1122, 4.2.2.13).
 pub const LINGER: Duration = Duration::from_millis(500);
 
-/// The limit on unsent bytes in the kernel. A backlog so stays in the link's own send queue, where failure-detection
-/// probes and small calls can overtake it.
+/// The limit on unsent bytes in the kernel. A backlog so stays in the link's own send queue, where the hub's own
+/// messages and small calls can overtake it. The bytes in flight have no limit, so a distant link stays fast.
 pub const MAX_UNSENT_BYTES: u32 = 128 << 10;
 
 /// How long after the attempt with this number the next attempt to connect begins. The first has the number 0.

@@ -27,7 +27,6 @@ use crate::site::Site;
 use crate::spec::Role;
 use crate::step::Step;
 use crate::wire::protocol::{HubMessage, MailRequest};
-use crate::wire::version::BUNDLES_SINCE;
 
 /// Casts to one child, oldest first.
 pub(super) struct Bundle {
@@ -86,9 +85,8 @@ impl Calls {
     }
 
     fn may_send_bundle(&self, site: &Site, key: &Key, to: &Member) -> bool {
-        let is_congested = site.peers.of(to).is_some_and(|peer| peer.channel.is_congested());
         let would_overtake = self.backlogs.get(key).is_some_and(Backlog::holds_back_senders);
-        site.can_call(to) && site.protocol_to(&to.node) >= BUNDLES_SINCE && !is_congested && !would_overtake
+        site.can_call(to) && !would_overtake
     }
 
     /// Puts a bundle behind the child's other messages, if they follow the child from this node.

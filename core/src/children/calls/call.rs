@@ -15,7 +15,7 @@ use crate::request::{CallError, Target};
 use crate::spec::Role;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::protocol::{CallRef, CallTerms, Form, Wait, WireTrace};
+use crate::wire::protocol::{CallTerms, Callee, Form, HubMessage, Wait, WireCall, WireTrace};
 
 /// The sequence number in an offer, which addresses no instance.
 pub(super) const NO_INSTANCE: u64 = 0;
@@ -258,18 +258,28 @@ impl Call {
             terms.wait = wait_for_room(self.deadline.since(step.now));
         }
 
-        let trace = wire_trace(self.options.trace.as_ref());
-        let message = CallRef {
-            number,
-            id: &self.key.id,
-            sequence: *sequence,
-            terms,
-            timeout: self.reply_deadline().map(|deadline| deadline.since(step.now)),
-            kind,
-            trace: trace.as_ref(),
-            payload: &self.payload,
+        let callee = match *sequence {
+            NO_INSTANCE => Callee::Keeper,
+            Pid::SERVICES => Callee::Service,
+            sequence => Callee::Instance(sequence),
         };
-        step.send(to, message.into_message());
+        let timeout_ms = if self.stays_open() {
+            WireCall::millis(self.deadline.since(step.now))
+        } else {
+            None
+        };
+
+        let message = WireCall {
+            number,
+            id: self.key.id.clone(),
+            to: callee,
+            terms,
+            timeout_ms,
+            kind: kind.cloned(),
+            trace: wire_trace(self.options.trace.as_ref()),
+            payload: self.payload.clone(),
+        };
+        step.send(to, HubMessage::Call(message));
     }
 
     pub(super) fn was_last_offered(&self) -> bool {
@@ -293,15 +303,20 @@ impl Call {
     }
 }
 
-impl CallRef<'_> {
+impl WireCall {
     /// The message as a mailbox gets it, if it has arrived at `now`.
     pub(super) fn queued(&self, now: Time, from: &Member) -> Queued {
         let call = self
             .terms
             .is_answered()
             .then(|| CallKey { caller: from.clone(), number: self.number });
-        let trace = self.trace.cloned().and_then(TraceContext::from_wire).map(Into::into);
-        let deadline = self.timeout.map(|timeout| now + timeout);
+        let trace = self.trace.clone().and_then(TraceContext::from_wire).map(Into::into);
+
+        // A cast that has reached its child is handled, however late.
+        let deadline = match self.terms.form {
+            Form::Call => self.timeout().map(|timeout| now + timeout),
+            Form::Cast | Form::PinnedCast => None,
+        };
         Queued { call, payload: self.payload.clone(), trace, deadline }
     }
 }

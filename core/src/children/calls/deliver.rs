@@ -3,7 +3,6 @@
 use bytes::Bytes;
 
 use super::backlog::Backlog;
-use super::call::NO_INSTANCE;
 use super::copies::kind_of;
 use super::keep::{Receiver, Released};
 use super::keeper::may_keep_casts;
@@ -15,7 +14,7 @@ use crate::id::{Kind, Member};
 use crate::registry::{Key, Record, Row};
 use crate::request::CallError;
 use crate::step::Step;
-use crate::wire::protocol::{CallRef, CallTerms, Form, RowState, Wait};
+use crate::wire::protocol::{CallTerms, Callee, Form, RowState, Wait, WireCall};
 
 /// The result of delivering one message.
 #[must_use]
@@ -39,19 +38,20 @@ impl Calls {
         routes: &Routes<'_>,
         key: &Key,
         from: &Member,
-        call: &CallRef<'_>,
+        call: &WireCall,
     ) -> Delivery {
-        if call.sequence == NO_INSTANCE && call.terms.form == Form::Cast {
+        if call.to == Callee::Keeper && call.terms.form == Form::Cast {
             let cast = call.queued(step.now, from);
             let sender = cast.call.clone();
-            let delivery = self.keep_offered(step, routes, key, call.kind, cast);
+            let delivery = self.keep_offered(step, routes, key, call.kind.as_ref(), cast);
             if let Some(sender) = sender.filter(|_| delivery.admitted.is_ok()) {
                 self.reply(step, routes.site, &sender, Ok(Bytes::new()));
             }
             return delivery;
         }
 
-        let Some(record) = routes.site.registry.record(key).filter(|record| runs_receiver(record, call)) else {
+        let record = routes.site.registry.record(key).filter(|record| runs_receiver(record, call));
+        let (Some(record), Callee::Instance(sequence)) = (record, call.to) else {
             return Delivery {
                 admitted: Err(CallError::NotFound(key.id.clone())),
                 released: Released::default(),
@@ -61,7 +61,7 @@ impl Calls {
         if record.rows().len() > 1 {
             self.await_predecessor(step, routes, key);
         }
-        self.deliver(step, routes, key, call.sequence, call.queued(step.now, from), call.terms)
+        self.deliver(step, routes, key, sequence, call.queued(step.now, from), call.terms)
     }
 
     /// Delivers a message to the running instance `sequence`, or keeps the message until its turn comes.
@@ -161,12 +161,14 @@ impl Calls {
         routes: &Routes<'_>,
         key: &Key,
         from: &Member,
-        call: &CallRef<'_>,
+        call: &WireCall,
         error: CallError,
     ) -> Released {
         let message = call.queued(step.now, from);
         match (&message.call, error) {
-            (None, CallError::NotFound(_)) => return self.keep_late_cast(step, routes, key, call.kind, message),
+            (None, CallError::NotFound(_)) => {
+                return self.keep_late_cast(step, routes, key, call.kind.as_ref(), message);
+            }
             (None, _) => self.count_dropped(step, &key.id, DropCause::MailboxFull, 1),
             (Some(caller), error) => {
                 self.note_pinned(&message, call.terms);
@@ -185,9 +187,9 @@ impl Calls {
 }
 
 /// Whether this node runs the instance that `call` names, and the instance has the expected kind.
-fn runs_receiver(record: &Record, call: &CallRef<'_>) -> bool {
-    let has_kind = |row: &Row| call.kind.is_none() || call.kind == kind_of(record, row);
+fn runs_receiver(record: &Record, call: &WireCall) -> bool {
+    let has_kind = |row: &Row| call.kind.is_none() || call.kind.as_ref() == kind_of(record, row);
     record
         .own_row()
-        .is_some_and(|row| row.sequence == call.sequence && row.state == RowState::Running && has_kind(row))
+        .is_some_and(|row| call.to == Callee::Instance(row.sequence) && row.state == RowState::Running && has_kind(row))
 }

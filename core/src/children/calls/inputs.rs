@@ -11,16 +11,14 @@ use bytes::Bytes;
 use super::bundles::Bundle;
 use super::call::Call;
 use super::deliver::Delivery;
-use super::hurry::hurried_by;
 use super::parcels::unpack;
-use super::receipts::weight_of;
 use super::{Calls, Routes};
 use crate::driver::{CallKey, Queued, Request};
-use crate::id::{Member, Pid, RequestId};
+use crate::id::{Member, RequestId};
 use crate::registry::Key;
 use crate::request::CallError;
 use crate::step::Step;
-use crate::wire::protocol::{CallRef, CallReport, HubMessage, MailRequest};
+use crate::wire::protocol::{CallReport, Callee, HubMessage, MailRequest, WireCall};
 
 /// The deliberate defect `Deaf` ignores the calls whose numbers are multiples of this one.
 const DEAF_PERIOD: u64 = 7;
@@ -37,7 +35,7 @@ impl Calls {
         let Some(mut call) = Call::of_request(id, request, step.now) else { return };
 
         // The answer to the goodbye shows that the earlier casts have arrived. A later one could end with its link.
-        call.options.waits_for_room |= !call.options.is_call && routes.site.presence().has_sent_goodbye();
+        call.options.waits_for_room |= !call.options.is_call && self.has_begun_goodbye();
 
         if let Err(error) = self.check_new_call(step, routes, &call) {
             return call.answer(step, Err(error));
@@ -65,6 +63,13 @@ impl Calls {
             HubMessage::CallInquiry(inquiry) => self.inquiry_arrived(step, from, &inquiry),
             HubMessage::CallReport(report) => self.report_arrived(step, routes, from, report),
             HubMessage::MailKept { id } => self.await_flush(step, routes, &Key::new(&id), from),
+            HubMessage::Mail { number, id, request: MailRequest::Hurry(hurried) } => {
+                if self.callers.record_if_new(from, number, false) {
+                    let key = Key::new(&id);
+                    let released = self.hurry_waiter(step, routes, &key, &from.node, hurried);
+                    self.follow_up(step, routes, &key, released);
+                }
+            }
             HubMessage::Mail { number, id, request } => {
                 if self.callers.record_if_new(from, number, true) {
                     let key = Key::new(&id);
@@ -86,29 +91,23 @@ impl Calls {
                     && self.callers.record_if_new(from, call.number, call.terms.is_answered())
                     && !(call.number.is_multiple_of(DEAF_PERIOD) && sabotaged!(self.defect, Deaf))
                 {
-                    self.call_arrived(step, routes, from, &call);
+                    self.call_arrived(step, routes, from, call);
                 }
             }
         }
     }
 
     /// Handles a member's call or cast that is no duplicate.
-    fn call_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, call: &CallRef<'_>) {
-        if call.sequence == Pid::SERVICES {
+    fn call_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, call: &WireCall) {
+        if call.to == Callee::Service {
             return self.deliver_to_service(step, routes.site, call.id.clone(), call.queued(step.now, from));
         }
 
-        if !call.terms.is_answered() {
-            self.receipts.casts_arrived(step.now, from, weight_of(call.payload));
+        if !call.terms.is_answered() && self.receipts.is_due(step.now, from, routes.site.protocol_with(&from.node)) {
+            step.send(from, HubMessage::CallReport(CallReport::default()));
         }
 
-        let key = Key::new(call.id);
-        if let Some(number) = hurried_by(call) {
-            // The notice is then refused, as is any call to an instance that does not run.
-            let released = self.hurry_waiter(step, routes, &key, &from.node, number);
-            self.follow_up(step, routes, &key, released);
-        }
-
+        let key = Key::new(&call.id);
         let Delivery { admitted, released } = self.deliver_from_member(step, routes, &key, from, call);
         self.follow_up(step, routes, &key, released);
 
@@ -121,8 +120,11 @@ impl Calls {
 
     /// Handles a member's answer to an inquiry. Only the calls that still await that member's reply count.
     fn report_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, report: CallReport) {
-        let CallReport { missed, answered, unknown } = report;
+        if let Some(round) = &mut self.goodbye {
+            round.report_arrived(from, &report);
+        }
 
+        let CallReport { missed, answered, unknown } = report;
         for number in missed {
             if self.is_with(from, number)
                 && let Some(renumbered) = self.call_missed(step, number)

@@ -20,7 +20,7 @@ use crate::wire::protocol::{CallInquiry, CallReport, HubMessage};
 
 /// How an inquiry asks about a call that has a reply already.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Ask {
+pub(super) enum Ask {
     /// For a report, since the reply may still be on its way.
     Report,
     /// For the reply itself, which is known to be lost.
@@ -70,7 +70,14 @@ impl Calls {
         self.send_inquiry(step, topology, host, &numbers, Ask::Reply);
     }
 
-    fn send_inquiry(&self, step: &mut Step<'_>, topology: &Topology, host: &Member, numbers: &[u64], ask: Ask) {
+    pub(super) fn send_inquiry(
+        &self,
+        step: &mut Step<'_>,
+        topology: &Topology,
+        host: &Member,
+        numbers: &[u64],
+        ask: Ask,
+    ) {
         if !topology.can_call(host) {
             return;
         }

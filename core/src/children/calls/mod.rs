@@ -16,13 +16,13 @@
 //! | `parcels` | lets kept casts follow their child, ahead of newer messages |
 //! | `mailbox` | the calls that local instances have, and their replies |
 //! | `idle` | the idle instances whose removal a message would cancel |
+//! | `goodbye` | lets a leave wait until all messages to and from this node have arrived |
 //! | `inquiry` | recovers calls and replies that a link has lost |
 //! | `answer` | ends a call with a reply, an error or a timeout |
 //! | `mail` | the parcels and flushes that are under way |
 //! | `open`, `dropped` | the table of open calls, and the count of dropped messages |
 //! | `keeper` | the node that confirms casts while no instance serves |
 //! | `call`, `copies` | one open call, and the copies that can take it |
-//! | `receipts` | shows a member that its plain casts arrive |
 //! | `backlogs`, `backlog`, `detour`, `queue` | the messages that cannot enter a mailbox yet |
 //! | `callers` | drops duplicates, and keeps recent replies |
 //!
@@ -40,6 +40,7 @@ mod copies;
 mod deliver;
 mod detour;
 mod dropped;
+mod goodbye;
 mod hurry;
 mod idle;
 mod inputs;
@@ -51,7 +52,6 @@ mod mailbox;
 mod open;
 mod parcels;
 mod queue;
-mod receipts;
 mod send;
 mod services;
 pub mod shortcut;
@@ -69,15 +69,16 @@ use crate::registry::Key;
 use crate::site::Site;
 use crate::time::Time;
 use crate::util::sabotage::InjectedDefect;
+use crate::wire::v10::backlog::Receipts;
 use backlogs::{Backlogs, MoveDelay};
 use call::Call;
 use callers::Callers;
 pub(crate) use copies::local_receiver;
+use goodbye::Goodbye;
 use idle::IdleProbes;
 use keeper::PlannedOffers;
 use mail::Mail;
 use open::PlannedInquiry;
-use receipts::Receipts;
 
 /// The state of the hub that decides where a message goes.
 pub(crate) struct Routes<'a> {
@@ -125,6 +126,7 @@ pub(crate) struct Calls {
     /// While this node leaves, the end of its wait for answers.
     leave_grace_end: Option<Time>,
     is_in_leave_grace: bool,
+    goodbye: Option<Goodbye>,
     /// See [`HubOptions::reports_room`](crate::config::HubOptions::reports_room).
     pub(crate) reports_room: bool,
     defect: InjectedDefect,

@@ -14,7 +14,7 @@ use crate::time::{Time, earlier};
 const LEAVE_GRACE: Duration = Duration::from_secs(5);
 
 /// The interval at which a node asks about its calls that have no answer.
-const INQUIRY_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const INQUIRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// When this node next asks about its unanswered calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -100,7 +100,7 @@ impl Calls {
         self.next_inquiry.map(|inquiry| inquiry.at)
     }
 
-    /// When the next call times out, or a backlog, an offer, a receipt or a delayed move is due. The end of a leave's
+    /// When the next call times out, or a backlog, an offer, a goodbye or a delayed move is due. The end of a leave's
     /// grace counts while a call is open.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let call = self
@@ -110,7 +110,7 @@ impl Calls {
         let others = [
             self.backlogs.next_deadline(),
             self.offers.deadline(),
-            self.receipts.deadline(),
+            self.goodbye.as_ref().and_then(|round| round.repeat_at),
             self.move_delay.deadline(),
         ];
         others.into_iter().fold(call, earlier)

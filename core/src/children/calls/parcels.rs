@@ -125,8 +125,10 @@ impl Calls {
     ) {
         let reply = match request {
             MailRequest::Flush if backlog.may_owe_flush() => return backlog.flush_arrived(call),
-            // A bundle takes another way: see `Calls::receive`.
-            MailRequest::Flush | MailRequest::Bundle { .. } => Err(CallError::Overloaded(key.id.clone())),
+            // Bundles and notices take other ways: see `Calls::receive`.
+            MailRequest::Flush | MailRequest::Bundle { .. } | MailRequest::Hurry(_) => {
+                Err(CallError::Overloaded(key.id.clone()))
+            }
             MailRequest::Parcel { kind, casts } => {
                 let casts: Vec<_> = casts.into_iter().map(unpack).collect();
                 if self.accepts_parcel(site, key, backlog, &kind, &casts) {

@@ -2,14 +2,13 @@
 //! limits of other calls, and their recovery from lost messages.
 
 use super::Calls;
-use super::call::{Destination, wire_trace};
+use super::call::Destination;
 use crate::config::limits;
 use crate::driver::{CallKey, Effect, Queued};
 use crate::id::{ChildId, NodeId, Pid};
 use crate::membership::peers::Topology;
 use crate::request::CallError;
 use crate::step::Step;
-use crate::wire::protocol::CallRef;
 
 impl Calls {
     /// Sends an open call to a service of `node`, which may be this node.
@@ -30,19 +29,7 @@ impl Calls {
             Some(peer) => &peer.member,
         };
         call.record_sent_remotely(Destination::node(to, Pid::SERVICES));
-
-        let trace = wire_trace(call.options.trace.as_ref());
-        let message = CallRef {
-            number,
-            id: &call.key.id,
-            sequence: Pid::SERVICES,
-            terms: call.terms(step.now),
-            timeout: None,
-            kind: None,
-            trace: trace.as_ref(),
-            payload: &call.payload,
-        };
-        step.send(to, message.into_message());
+        call.transmit(step, number, None);
         self.plan_inquiry(step.now);
     }
 

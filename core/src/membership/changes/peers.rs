@@ -22,7 +22,7 @@ impl Membership {
         let hello = Hello {
             config,
             terms: WireTerms {
-                protocol: Some(self.topology.max_protocol),
+                protocol: self.topology.max_protocol,
                 lone: self.presence.last_lone_sequence(update.supervisor),
                 ..terms
             },
@@ -80,13 +80,6 @@ impl Membership {
     pub(crate) fn relay_failed(&mut self, now: Time, to: &Member) {
         if let Some(peer) = self.topology.peers.of_mut(to) {
             peer.hello_lost(now);
-        }
-    }
-
-    /// Records the newest protocol version that the relays to `to` carry.
-    pub(crate) fn note_relay_protocol(&mut self, to: &Member, version: u16) {
-        if let Some(peer) = self.topology.peers.of_mut(to) {
-            peer.channel.set_relay_protocol(version);
         }
     }
 

@@ -68,11 +68,6 @@ impl Membership {
         self.presence.set_lingering(lingers);
     }
 
-    pub(crate) fn send_goodbye(&mut self, outbox: &mut Outbox) {
-        self.presence.note_goodbye_sent();
-        outbox.set_phase(Phase::Leaving);
-    }
-
     pub(crate) fn extend_search(&mut self, now: Time) {
         self.presence.extend_search(now, self.topology.phase)
     }

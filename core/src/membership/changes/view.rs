@@ -318,11 +318,13 @@ impl Membership {
         }
 
         let next_round = update.step.now + self.barrier_timeout();
+        let protocol = self.topology.protocol();
         let (late, spared) = self.topology.view.split_late_members(
             update.step.now,
             &self.config,
             &self.topology.peers,
             &self.settings,
+            protocol,
             next_round,
         );
 

@@ -12,7 +12,7 @@ use crate::wire::version::OLDEST;
 impl Peer {
     /// Records the protocol version in a hello. Returns the delivery as which to treat the hello.
     pub(crate) fn hello_arrived(&mut self, hello: &Hello, delivery: Delivery) -> Delivery {
-        self.protocol = Some(hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST)));
+        self.protocol = Some(hello.terms.protocol.max(OLDEST));
         self.hello_sent_at = None;
 
         // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like

@@ -8,14 +8,6 @@ use crate::step::outbox::Outbox;
 use crate::wire::protocol::Phase;
 
 impl Presence {
-    pub(crate) fn has_sent_goodbye(&self) -> bool {
-        self.has_sent_goodbye
-    }
-
-    pub(crate) fn note_goodbye_sent(&mut self) {
-        self.has_sent_goodbye = true;
-    }
-
     pub(crate) fn lingers(&self) -> bool {
         self.lingers
     }

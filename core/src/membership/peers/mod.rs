@@ -55,9 +55,6 @@ pub(crate) struct Presence {
     /// Whether this leaving node stays a member and accepts requests, because its service still uses it.
     lingers: bool,
     departure: departure::Departure,
-    /// Whether this leaving node runs nothing any more, and has broadcast `Leaving` for the second time (see
-    /// `send_goodbye`).
-    has_sent_goodbye: bool,
     /// A member that was not leaving was lost after this node began to leave. It may come back.
     lost_peer_while_leaving: bool,
     /// While joining: when the node stops looking for an established member.
@@ -96,7 +93,6 @@ impl Presence {
             leave_deferred: false,
             lingers: false,
             departure: departure::Departure::default(),
-            has_sent_goodbye: false,
             lost_peer_while_leaving: false,
             searches_until: (!alone).then(|| now + SEARCH_TIMEOUT),
             founding_obstacle: None,

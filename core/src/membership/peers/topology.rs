@@ -64,13 +64,6 @@ impl Topology {
         self.protocol_of(node).min(self.max_protocol)
     }
 
-    /// The highest protocol version whose messages reach `node`. Without a link, the relays may limit it. Use it to
-    /// choose a message whose sender waits for the answer.
-    pub(crate) fn protocol_to(&self, node: &NodeId) -> u16 {
-        let relayed = self.peers.get(node).and_then(|peer| peer.channel.relay_protocol());
-        self.protocol_with(node).min(relayed.unwrap_or(u16::MAX))
-    }
-
     /// The highest protocol version that all members of the view speak.
     pub(crate) fn protocol(&self) -> u16 {
         self.view

@@ -33,10 +33,9 @@ impl Settings {
             self.wished_shared.fields()
         };
         let terms = WireTerms {
-            all: self.effective_fields.clone(),
             shared: shared.fields().to_vec(),
             wished: wished.to_vec(),
-            generation: Some(*generation),
+            generation: *generation,
             reach: *reach,
             votes: *votes,
             version: self.version,
@@ -64,7 +63,7 @@ impl Settings {
             peak_members: terms.reach,
             votes: terms.votes,
             ordered_setting: terms.ordered.clone().filter(|name| effective.get(name).is_some()),
-            ..Agreement::new(terms.generation.unwrap_or(0), effective.clone())
+            ..Agreement::new(terms.generation, effective.clone())
         };
 
         for (name, configured) in &terms.orders {

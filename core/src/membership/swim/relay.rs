@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::{FailureDetector, Route};
 use crate::hashing::stable_hash;
-use crate::id::{Member, NodeId};
+use crate::id::Member;
 use crate::time::Time;
 
 /// How long a relay is avoided after a failure.
@@ -14,11 +14,6 @@ impl FailureDetector {
     /// How a message reaches `to`. The relay chosen for a member changes only when links open or close, or when a relay
     /// fails.
     pub(crate) fn route(&self, to: &Member) -> Route {
-        self.route_among(to, |_| true)
-    }
-
-    /// Like [`FailureDetector::route`], but considers only the relays that `may_relay` accepts.
-    pub(crate) fn route_among(&self, to: &Member, may_relay: impl Fn(&NodeId) -> bool) -> Route {
         if self.names.has_link(to) {
             return Route::Direct;
         }
@@ -30,7 +25,6 @@ impl FailureDetector {
         let relays = self.names.linked().filter(|(node, name)| {
             name.link.as_ref().map(|link| link.boot) == name.up_incarnation
                 && target.failed_relays.get(*node).is_none_or(open)
-                && may_relay(node)
         });
 
         // Each pair of nodes ranks the relays differently, which spreads the load. The ranking is stable, which keeps a

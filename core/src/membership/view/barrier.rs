@@ -1,12 +1,12 @@
 //! Drops members that do not mark a view in time (rule V4 in `docs/internals/placement.md`).
 //!
-//! A mark that was sent in time may be stuck behind a backlog, and so may the messages that announce the view. So at
-//! the timeout this node sends a probe through its stream. A member's acknowledgement of the probe arrives after all
-//! its earlier messages: if no mark was among them, the member is late. Until the acknowledgement arrives, the member
-//! stays in the view as long as its link makes progress.
+//! A mark never waits behind users' data. But the hub's own lane can have a backlog too, such as the listing of a large
+//! registry. So at the timeout this node sends a probe through its stream. A member's acknowledgement of the probe
+//! arrives after all its earlier batches: if no mark was among them, the member is late. Until the acknowledgement
+//! arrives, the member stays in the view as long as that lane makes progress.
 //!
-//! The backlog may also lie between two other members. A member that answers the probe then lacks another member's news,
-//! such as its leave. Only that *announcer* can tell whether their link makes progress, so this node follows its verdict.
+//! Dropping a member that answers the probe can only settle who belongs to the hub. While all marks agree on that, the
+//! member merely lacks a third member's news. That third member judges their link, and its mark shows the verdict.
 //!
 //! Busy members notice a loss at very different times, and so mark the same view far apart. Dropping some would give
 //! each node another view, and more load. So a large hub stretches the timeout while most members answer slowly.
@@ -20,17 +20,17 @@ use crate::id::NodeId;
 use crate::membership::peers::Peers;
 use crate::membership::peers::peer::Peer;
 use crate::membership::settings::Settings;
-use crate::membership::view::{Members, View};
-use crate::node::links::body_weight;
+use crate::membership::view::View;
 use crate::step::outbox::Outbox;
 use crate::time::{Time, earlier};
-use crate::wire::protocol::{HubMessage, Phase};
+use crate::wire::protocol::Phase;
+use crate::wire::v10::backlog::grace_in_leave;
 
 /// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
 /// `barrier_timeout`.
 const MAX_TIMEOUTS: u32 = 120;
 
-/// How often in one `barrier_timeout` this node looks at an announcer's verdict.
+/// How often in one `barrier_timeout` this node looks whether the marks still agree on the roster.
 const LOOKS_PER_TIMEOUT: u32 = 10;
 
 /// Each such time in the members' median round trip adds one `barrier_timeout`.
@@ -38,25 +38,12 @@ const LAG_PER_EXTRA_TIMEOUT: Duration = Duration::from_millis(200);
 /// The most timeouts that slow members add. Membership stretches its timeouts as far.
 const MAX_EXTRA_TIMEOUTS: u32 = 7;
 
-/// Any message of at least this many bytes counts as progress by its sender, whose mark may be queued behind the
-/// message.
-const LARGE_MESSAGE_BYTES: usize = 16 << 10;
-
 /// The factor by which a hold of marks may stretch `barrier_timeout`, while the median round trip is `lag`. A quarter of
 /// the result stays below one plain timeout, because the load, and with it the other members' stretch, may end during
 /// the hold.
 pub(super) fn hold_stretch(lag: Duration) -> u32 {
     let extra = u32::try_from(lag.as_micros() / LAG_PER_EXTRA_TIMEOUT.as_micros()).unwrap_or(u32::MAX);
     1 + extra.min(2)
-}
-
-/// Whether a message counts as progress by its sender. Large messages, handovers and the messages of children are not
-/// part of the sender's stream of updates, but share the link with that stream and can delay it.
-pub(crate) fn is_progress(body: &HubMessage) -> bool {
-    // Small ones count too. They may be many, or answer data that is queued ahead of this node's updates.
-    matches!(body, HubMessage::Handover { .. } | HubMessage::CallReply { .. } | HubMessage::CallReport(_))
-        || body.as_call().is_some()
-        || body_weight(body) >= LARGE_MESSAGE_BYTES
 }
 
 /// The state of the wait for all members to mark the installed view.
@@ -107,33 +94,23 @@ fn grace_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option
     (peer.acked_op() < probe.op).then_some(until.min(probe.until(config)))
 }
 
-/// When to look at an announcer's verdict again; `None` if the member has not answered the probe within a timeout.
+/// When to look again at a member that may lack a third member's news; `None` if it owes this node an
+/// acknowledgement: of an earlier batch, or for a whole timeout of the probe.
 fn next_look(now: Time, config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
     let soon = now + config.barrier_timeout / LOOKS_PER_TIMEOUT;
-    let Some(probe) = probe else { return Some(soon) };
+    let Some(probe) = probe else {
+        return peer.channel.outbound().is_some_and(|out| out.has_caught_up()).then_some(soon);
+    };
     let may_answer = peer.acked_op() >= probe.op || now < probe.sent_at + config.barrier_timeout;
     may_answer.then_some(soon.min(probe.until(config)))
 }
 
 impl View {
-    /// Notes whose entries the next view changes.
-    pub(super) fn note_announcers(&mut self, next: &Members) {
-        for (node, seat) in next {
-            if self
-                .members
-                .get(node)
-                .is_some_and(|before| before.boot == seat.boot && before != seat)
-            {
-                self.announcers.insert(node.clone());
-            }
-        }
-    }
-
-    /// Whether an announcer still has all members in its view. Announcers judge for themselves, or two of them would
-    /// wait for each other.
-    fn is_awaited_by_announcer(&self, peers: &Peers) -> bool {
-        let mut announcers = self.announcers.iter().filter_map(|node| peers.get(node));
-        !self.announcers.contains(&self.me) && announcers.any(|peer| peer.mark_of(self).is_some())
+    /// Whether the hub has a third member, and the last marks of all members name this view's roster.
+    fn is_roster_agreed(&self, peers: &Peers) -> bool {
+        let roster_of = |node| Some(peers.get(node)?.channel.inbound().mark()?.roster);
+        let mut others = self.members.keys().filter(|node| **node != self.me);
+        self.members.len() > 2 && others.all(|node| roster_of(node) == Some(self.roster))
     }
 
     /// Waits another timeout for the marks if the members are slow. Returns whether it does.
@@ -156,17 +133,29 @@ impl View {
         config: &HubConfig,
         peers: &Peers,
         settings: &Settings,
+        protocol: u16,
         next_round: Time,
     ) -> (Vec<NodeId>, Option<OverdueMarks>) {
         let probe = core::mem::replace(&mut self.barrier, Barrier::until(next_round)).probe;
         let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
+        let is_roster_agreed = self.is_roster_agreed(peers);
+        let has_leaver = self.members.values().any(|seat| seat.phase == Phase::Leaving);
+        let probed_at = probe.as_ref().map_or(now, |probe| probe.sent_at);
+
         let mut late = Vec::new();
         let mut awaited = BTreeSet::new();
         let mut next = None;
         for node in self.awaited_members(peers, settings).filter(is_due).cloned() {
             let until = peers.get(&node).and_then(|peer| {
-                let look = next_look(now, config, peer, probe.as_ref()).filter(|_| self.is_awaited_by_announcer(peers));
-                grace_until(config, peer, probe.as_ref()).max(look)
+                let has_answered = probe.as_ref().is_some_and(|probe| peer.acked_op() >= probe.op);
+                let for_news = if is_roster_agreed && peer.mark_of(self).is_none() {
+                    next_look(now, config, peer, probe.as_ref())
+                } else if has_leaver {
+                    grace_in_leave(protocol, has_answered, config.barrier_timeout).map(|grace| probed_at + grace)
+                } else {
+                    None
+                };
+                grace_until(config, peer, probe.as_ref()).max(for_news)
             });
             if until.is_some_and(|until| until > now) {
                 next = earlier(next, until);

@@ -14,7 +14,6 @@ use core::fmt::Write as _;
 use smallvec::SmallVec;
 
 use self::barrier::Barrier;
-pub(crate) use self::barrier::is_progress;
 pub(crate) use self::install::eligible_members;
 pub(crate) use self::mark_hold::JoinStage;
 use self::mark_hold::MarkDebouncer;
@@ -99,6 +98,8 @@ pub(crate) struct View {
     /// The members that can own children, for a custom distribution; else empty.
     candidates: Vec<Candidate>,
     hash: u64,
+    /// A hash of only the members' names and incarnations.
+    roster: u64,
     /// The last pause or resume of rebalancing. Each of them creates a new view, and so cancels all pending placement
     /// orders at once.
     pause: Option<Pause>,
@@ -127,8 +128,6 @@ pub(crate) struct View {
     /// complete.
     possibly_running: BTreeSet<Key>,
     barrier: Barrier,
-    /// The members that have changed their phases or attributes since the last complete view.
-    announcers: BTreeSet<NodeId>,
     /// Set while this node publishes its starting instances before it announces the view: those with a sequence above
     /// this value are still unpublished.
     claim_cursor: Option<u64>,
@@ -155,6 +154,7 @@ impl View {
             members: Members::new(),
             candidates: Vec::new(),
             hash: 0,
+            roster: 0,
             pause: None,
             epoch: 0,
             merged_view_count: 0,
@@ -169,7 +169,6 @@ impl View {
             is_continuity_broken: false,
             possibly_running: BTreeSet::new(),
             barrier: Barrier::until(Time::ZERO),
-            announcers: BTreeSet::new(),
             claim_cursor: None,
             joined_owners: Vec::new(),
             departed_owners: Vec::new(),
@@ -229,6 +228,10 @@ impl View {
         self.epoch = epoch.min(MAX_EPOCH);
         self.complete = false;
         self.barrier = Barrier::until(deadline);
+    }
+
+    pub(crate) fn mark(&self, ballot: u64) -> Mark {
+        Mark { view: self.hash, roster: self.roster, number: self.epoch, ballot }
     }
 
     /// Whether `mark` is for this view's members and epoch.
@@ -337,6 +340,7 @@ impl View {
         }
         self.shards.spread(&self.ring, &members);
         self.hash = hash_of(&members, self.pause.as_ref());
+        self.roster = roster_of(&members);
 
         if self.is_mark_held() {
             self.merged_view_count += 1;
@@ -344,7 +348,6 @@ impl View {
             self.epoch = (self.epoch + 1).min(MAX_EPOCH);
         }
 
-        self.note_announcers(&members);
         self.members = members;
         self.own_ring_index = self.ring.nodes().binary_search(&self.me).ok();
         self.complete = false;
@@ -387,7 +390,6 @@ impl View {
         self.complete = true;
         self.debouncer.note_view_complete();
         self.barrier = Barrier::until(self.barrier.deadline);
-        self.announcers.clear();
         self.is_continuity_broken = false;
         self.possibly_running.clear();
 
@@ -625,6 +627,13 @@ impl View {
 pub(crate) fn candidate((node, seat): (&NodeId, &ViewMember)) -> Candidate {
     let Attributes { weight, labels, .. } = &seat.attributes;
     Candidate { node: node.clone(), weight: *weight, labels: labels.clone() }
+}
+
+fn roster_of(members: &Members) -> u64 {
+    let hashes = members
+        .iter()
+        .map(|(node, seat)| stable_hash(node.as_str().as_bytes()) ^ seat.boot.0);
+    hashes.fold(0, u64::wrapping_add)
 }
 
 /// A hash of the members and of the last pause or resume of rebalancing, which identifies a view. Collisions are

@@ -7,6 +7,7 @@ use crate::config::{Factor, Model, Signal};
 use crate::id::HubId;
 use crate::site::Site;
 use crate::step::outbox::Outbox;
+use crate::wire::PROTOCOL;
 use crate::wire::protocol::Assignment;
 
 fn name(text: &str) -> NodeId {
@@ -318,7 +319,7 @@ fn members_converge_on_a_fresh_epoch() {
     assert_eq!(view.epoch(), 8);
 
     let hash = view.hash();
-    let mark = |number| Mark { view: hash, number, ballot: 0 };
+    let mark = |number| Mark { view: hash, roster: 0, number, ballot: 0 };
     assert!(view.is_marked_by(mark(8)) && !view.is_marked_by(mark(7)));
     assert!(!view.is_marked_by(Mark { view: 1, ..mark(8) }));
 
@@ -362,13 +363,13 @@ fn only_a_member_that_had_not_marked_at_the_timeout_is_dropped() {
     let now = Site::NOW;
     site.membership.peers_mut().channel_mut(&name("b")).unwrap().replace_mark(None);
     view.reopen(now);
-    let (_, overdue) = view.split_late_members(now, site.config(), &site.peers, site.settings(), now);
+    let (_, overdue) = view.split_late_members(now, site.config(), &site.peers, site.settings(), PROTOCOL, now);
     view.await_overdue_marks(now, Phase::Ready, &mut outbox, overdue.unwrap());
     view.check_probe(&name("b"), outbox.op() - 1);
     assert!(view.deadline() > Some(now), "b has yet to acknowledge the probe");
 
     site.membership.peers_mut().channel_mut(&name("c")).unwrap().replace_mark(None);
     let later = now + site.config().barrier_timeout;
-    let (late, _) = view.split_late_members(later, site.config(), &site.peers, site.settings(), later);
+    let (late, _) = view.split_late_members(later, site.config(), &site.peers, site.settings(), PROTOCOL, later);
     assert_eq!(late, [name("b")]);
 }

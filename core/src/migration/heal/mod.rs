@@ -317,7 +317,7 @@ impl Migrations {
 
     /// Holds or releases the messages of this node's copy. Returns whether that is a change.
     pub(crate) fn review_hold(&mut self, site: &Site, key: &Key, mine: &Row) -> bool {
-        let Some(own) = standing(site, mine).filter(|_| site.has_heal_ranks()) else {
+        let Some(own) = standing(site, mine) else {
             return self.heal.held.remove(&mine.sequence);
         };
 
@@ -340,6 +340,6 @@ impl Migrations {
 
         let is_source = |row: &Row| taker.transfer.as_ref().is_some_and(|it| it.source_instance == site.target(row));
         let mut rows = site.registry.peer_rows(&taker.key);
-        site.has_heal_ranks() && rows.any(|row| is_source(row) && standing(site, row) > Some(own))
+        rows.any(|row| is_source(row) && standing(site, row) > Some(own))
     }
 }

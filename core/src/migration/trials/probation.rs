@@ -108,7 +108,6 @@ impl Probation {
             reason: SmolStr::new_static(why.code()),
             children: alloc::vec::Vec::new(),
             is_whole: false,
-            is_last_resort: false,
             retried: None,
         })
     }

@@ -211,7 +211,6 @@ impl Trouble {
             reason: self.reason.clone(),
             children,
             is_whole: self.is_closed(),
-            is_last_resort: false,
             retried: self.retried().map(|key| key.id.clone()),
         })
     }

@@ -7,8 +7,9 @@
 //! A driver that runs each link in its own task, as `process-hub` does, uses the three parts of `Links` directly:
 //! [`Opening`], [`Table`] and [`SendQueue`].
 
-mod bulk;
 pub(crate) mod choice;
+pub(crate) mod inbox;
+mod lanes;
 mod names;
 mod opening;
 pub(crate) mod pulse;
@@ -16,7 +17,6 @@ mod queue;
 mod stream;
 pub(crate) mod survey;
 mod table;
-mod weight;
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
@@ -31,7 +31,6 @@ pub use opening::{OpenError, Opening, Proved, holder};
 pub use queue::{Pushed, SendQueue};
 use survey::Survey;
 pub use table::{LinkId, OpenLink, Table};
-pub(crate) use weight::body_weight;
 
 use crate::driver::{ChildEvent, DialFailure, Effect, Input, Lane, LinkEvent, Packet, SearchEvent};
 use crate::id::{Addr, Member, NodeId, Pid};
@@ -40,10 +39,11 @@ use crate::wire::protocol::Phase;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
 use crate::{Node, Time};
 use choice::Listener;
+use inbox::{Inbox, Turn};
 use names::Names;
 use stream::{Progress, Stage, Stream};
 
-/// The limit on queued outgoing bytes for one peer.
+/// The limit on queued outgoing bytes in each lane to one peer.
 const MAX_OUTBOUND_BYTES: usize = 8 << 20;
 /// The limit on accepted connections that have not finished their handshake.
 const MAX_HANDSHAKES: usize = 128;
@@ -83,7 +83,7 @@ pub struct Links {
     first_events: VecDeque<Event>,
     events: VecDeque<Event>,
     /// The earlier events, among which `next_urgent` has found nothing, each with the size of its frame.
-    backlog: VecDeque<(Event, usize)>,
+    backlog: Inbox<(Event, usize)>,
     backlog_bytes: usize,
     /// The inputs that one event has become. They precede all events.
     translated: VecDeque<Input>,
@@ -135,7 +135,7 @@ impl Links {
             streams: BTreeMap::new(),
             first_events: VecDeque::new(),
             events: VecDeque::new(),
-            backlog: VecDeque::new(),
+            backlog: Inbox::default(),
             backlog_bytes: 0,
             translated: VecDeque::new(),
             jobs: VecDeque::new(),
@@ -251,7 +251,7 @@ impl Links {
             Stage::Opening(opening) => match opening.receive(bytes, &node.handshake_members(), &mut stream.out) {
                 Ok(None) => return,
                 Ok(Some(Proved { peer, frames })) => {
-                    let backlog = self.backlog.iter().map(|(event, _)| event);
+                    let backlog = self.backlog.mail().map(|(event, _)| event);
                     let pending = self.first_events.iter().chain(backlog).chain(&self.events);
                     if has_lost_name(&peer, node, pending) {
                         // The handshake of the peer's next dial gives the reason.
@@ -259,7 +259,7 @@ impl Links {
                     }
 
                     let dialled = stream.dialled.take();
-                    let queue = SendQueue::new(MAX_OUTBOUND_BYTES);
+                    let queue = SendQueue::new(MAX_OUTBOUND_BYTES, peer.version);
                     stream.stage = Stage::Open { peer: peer.clone(), frames, queue };
                     self.dial_answered(node, dialled.as_ref(), &peer.addr);
                     self.events.push_back(Event::Authenticated(link, peer, dialled));
@@ -297,7 +297,8 @@ impl Links {
     }
 
     /// The next input that must not wait for a later turn. A driver that limits its work in each turn passes all of
-    /// these to the node, and then as many of [`next_input`](Self::next_input) as it has time for.
+    /// these to the node, and then as many of [`next_input`](Self::next_input) as it has time for. Among those, the hub's
+    /// own messages then go ahead of the mail.
     ///
     /// These are the [urgent](Packet::is_urgent) packets, hang-ups and congestions, new links behind more than 1,024
     /// inputs, and the oldest inputs of a backlog of more than 65,536 inputs or 64 MiB.
@@ -330,6 +331,12 @@ impl Links {
 
     /// Returns an urgent packet, and queues any other event.
     fn sort(&mut self, mut event: Event) -> Option<Input> {
+        // A new link's messages would be dropped if they overtook it.
+        let mut turn = if matches!(event, Event::Authenticated(..)) {
+            Turn::Fence
+        } else {
+            Turn::Mail
+        };
         let mut len = 0;
         if let Event::OnLink(link, member, input) = &mut event
             && let Input::Frame { bytes, .. } = input
@@ -340,14 +347,18 @@ impl Links {
                 if message.is_urgent() && self.table.is_open(*link, member) {
                     return Some(Input::Message { from: member.clone(), message });
                 }
+                if let Some(Stream { stage: Stage::Open { peer, .. }, .. }) = self.streams.get(link)
+                    && message.goes_ahead(peer.version)
+                {
+                    turn = Turn::Ahead;
+                }
                 *input = Input::Message { from: member.clone(), message };
             }
         }
 
-        let is_new_link = matches!(event, Event::Authenticated(..));
-        self.backlog.push_back((event, len));
+        self.backlog.push(turn, (event, len));
         self.backlog_bytes += len;
-        if is_new_link && self.backlog.len() > MAX_EVENTS_BEFORE_LINK {
+        if turn == Turn::Fence && self.backlog.len() > MAX_EVENTS_BEFORE_LINK {
             self.promote_new_links();
         }
         None
@@ -357,10 +368,7 @@ impl Links {
     /// drops the waiting messages of the links that they replace, so a short backlog keeps its order.
     fn promote_new_links(&mut self) {
         let Self { backlog, first_events, table, streams, .. } = self;
-        let new_links = |(event, _): &(Event, usize)| matches!(event, Event::Authenticated(..));
-        while let Some((Event::Authenticated(link, peer, dialled), _)) =
-            backlog.iter().position(new_links).and_then(|at| backlog.remove(at))
-        {
+        while let Some((Event::Authenticated(link, peer, dialled), _)) = backlog.pop_fence() {
             // A link that has ended could otherwise win against its successor.
             let old = table.named(&peer.member.node).filter(|old| !streams.contains_key(&old.id));
             let own_end = (!streams.contains_key(&link)).then(|| Event::Down(link, peer.member.clone()));
@@ -376,7 +384,7 @@ impl Links {
             return Some(event);
         }
 
-        let Some((event, len)) = self.backlog.pop_front() else { return self.events.pop_front() };
+        let Some((event, len)) = self.backlog.pop() else { return self.events.pop_front() };
         self.backlog_bytes -= len;
         Some(event)
     }
@@ -428,7 +436,7 @@ impl Links {
     pub fn apply(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
         self.config.set_member(node.member());
         match effect {
-            Effect::Send { to, lane, message } => self.send(to, lane, message),
+            Effect::Send { to, lane, message } => self.send(now, to, lane, message),
             Effect::Dial { addr } => self.dial(now, addr),
             Effect::Hangup { member, .. } => {
                 if let Some(link) = self.table.remove(&member) {
@@ -597,17 +605,17 @@ impl Links {
         }
 
         // The first frame confirms to the peer that this node kept the link.
-        self.send(member.clone(), Lane::Probe, Packet::KEEPALIVE);
+        self.send(self.now, member.clone(), Lane::Probe, Packet::KEEPALIVE);
         Some(LinkEvent::Up { member, addr, dialled, known })
     }
 
-    fn send(&mut self, to: Member, lane: Lane, message: Packet) {
+    fn send(&mut self, now: Time, to: Member, lane: Lane, message: Packet) {
         let loss = message.loss_report();
         let link = self.table.to(&to).map(|link| link.id);
         if let Some(link) = link
             && let Some(Stream { stage: Stage::Open { queue, .. }, .. }) = self.streams.get_mut(&link)
         {
-            match queue.enqueue(lane, message) {
+            match queue.enqueue(now, lane, message) {
                 Pushed::Queued => return,
                 Pushed::Overflowed => {
                     let congested = Input::Link(LinkEvent::Congested { member: to.clone() });

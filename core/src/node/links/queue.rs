@@ -1,15 +1,14 @@
-//! The messages that wait to be sent to one peer, in two queues (lanes) with byte limits: one for probes, and one for
-//! bulk messages.
+//! The messages that wait to be sent to one peer, with a limit on the bytes in each lane.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::bulk::BulkQueue;
-use super::weight::weight;
+use super::lanes::Lanes;
 use crate::driver::{Lane, Packet};
+use crate::time::Time;
 
-/// The most bytes that may be queued in the priority (probe) lane. The limit is low because probes are tiny, and stale
-/// ones are worthless.
+/// The most bytes that may be queued in the lane of probes. The limit is low because probes are tiny, and stale ones
+/// are worthless.
 const MAX_PROBE_BYTES: usize = 256 << 10;
 
 /// The result of [`SendQueue::enqueue`].
@@ -20,46 +19,42 @@ pub enum Pushed {
     /// The message was dropped, and the queue has just become congested: report
     /// [`Congested`](crate::driver::LinkEvent::Congested).
     Overflowed,
-    /// The message was dropped because its queue (lane) was already full.
+    /// The message was dropped because its lane was already full.
     Dropped,
 }
 
-/// The send queue of one link. Probes overtake all other messages, and small calls overtake large ones.
+/// The send queue of one link.
+///
+/// Each [`Lane`] overtakes the later ones, which still get a share of the link. Small calls overtake states and large
+/// calls to other children. A call that waits until its deadline is dropped. A slow link sends large messages in parts.
 #[derive(Debug)]
 pub struct SendQueue {
     high_watermark: usize,
     probes: VecDeque<Packet>,
     probe_bytes: usize,
-    bulk: BulkQueue,
-    is_congested: bool,
-    version: Option<u16>,
+    lanes: Lanes,
+    /// The lanes that have overflowed, and drop their messages until they have drained.
+    congested: Vec<Lane>,
 }
 
 impl SendQueue {
-    /// Creates a queue that becomes congested above `high` bytes, and recovers when it drains to a quarter of that.
+    /// Creates the queue of a link of this [version](crate::wire::Peer::version). A lane becomes congested above `high`
+    /// bytes, and recovers when it drains to a quarter of that.
     #[must_use]
-    pub fn new(high: usize) -> Self {
+    pub fn new(high: usize, version: u16) -> Self {
         Self {
             high_watermark: high,
             probes: VecDeque::new(),
             probe_bytes: 0,
-            bulk: BulkQueue::default(),
-            is_congested: false,
-            version: None,
+            lanes: Lanes::new(version),
+            congested: Vec::new(),
         }
     }
 
-    /// Lets the queue split large messages into parts, if the link's [version](crate::wire::Peer::version) supports
-    /// that, so that small calls need not wait for a whole large message. The receiving node joins the parts. Splitting
-    /// costs extra copying, so it helps only on a slow link. `None`, the default, turns it off.
-    pub fn allow_parts(&mut self, version: Option<u16>) {
-        self.version = version;
-    }
-
-    /// Appends a message to the queue that `lane` selects, unless that queue is full.
+    /// Appends a message to its lane, unless that is full.
     #[inline]
-    pub fn enqueue(&mut self, lane: Lane, message: Packet) -> Pushed {
-        let weight = weight(&message.0);
+    pub fn enqueue(&mut self, now: Time, lane: Lane, message: Packet) -> Pushed {
+        let weight = message.0.weight();
         match lane {
             Lane::Probe if self.probe_bytes + weight > MAX_PROBE_BYTES => Pushed::Dropped,
             Lane::Probe => {
@@ -67,53 +62,62 @@ impl SendQueue {
                 self.probes.push_back(message);
                 Pushed::Queued
             }
-            Lane::Bulk if self.is_congested => Pushed::Dropped,
-            Lane::Bulk if self.bulk.bytes() + weight > self.high_watermark => {
-                self.is_congested = true;
-                Pushed::Overflowed
+            _ if self.congested.contains(&lane) => Pushed::Dropped,
+            _ if self.lanes.bytes_in(lane) + weight > self.high_watermark => {
+                self.congested.push(lane);
+                if self.congested.len() == 1 {
+                    Pushed::Overflowed
+                } else {
+                    Pushed::Dropped
+                }
             }
-            Lane::Bulk => {
-                self.bulk.push(message, weight);
+            _ => {
+                self.lanes.push(now, lane, message, weight);
                 Pushed::Queued
             }
         }
     }
 
-    /// Appends a message to the bulk lane only if that lane stays at most half full, so that the message causes no
+    /// Appends a message to the mail only if that lane stays at most half full, so that the message causes no
     /// congestion. Returns false if it has dropped the message.
     #[doc(hidden)]
     #[inline]
-    pub fn offer(&mut self, message: Packet) -> bool {
-        let weight = weight(&message.0);
-        let has_room = !self.is_congested && self.bulk.bytes() + weight <= self.high_watermark / 2;
+    pub fn offer(&mut self, now: Time, message: Packet) -> bool {
+        let weight = message.0.weight();
+        let has_room = self.congested.is_empty() && self.lanes.bytes_in(Lane::Mail) + weight <= self.high_watermark / 2;
         if has_room {
-            self.bulk.push(message, weight);
+            self.lanes.push(now, Lane::Mail, message, weight);
         }
         has_room
     }
 
-    /// Moves all probes and about `room` bytes of other messages to `into`. Returns true if that ends a congestion:
-    /// report [`Drained`](crate::driver::LinkEvent::Drained).
-    pub fn dequeue(&mut self, room: usize, into: &mut Vec<Packet>) -> bool {
+    /// Moves all probes to `into`, and about `room` bytes of each other lane. Call it as soon as the socket has taken
+    /// the last messages. Returns true if that ends a congestion: report [`Drained`](crate::driver::LinkEvent::Drained).
+    pub fn dequeue(&mut self, now: Time, room: usize, into: &mut Vec<Packet>) -> bool {
         if !self.probes.is_empty() {
             into.extend(self.probes.drain(..));
         }
         self.probe_bytes = 0;
-        self.bulk.take(room, self.version, into);
-        let drained = self.is_congested && self.bulk.bytes() <= self.high_watermark / 4;
-        self.is_congested &= !drained;
-        drained
+        self.lanes.take(now, room, into);
+
+        let was_congested = !self.congested.is_empty();
+        self.congested
+            .retain(|lane| self.lanes.bytes_in(*lane) > self.high_watermark / 4);
+        was_congested && self.congested.is_empty()
     }
 
     /// The estimated size of all queued messages, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.probe_bytes + self.bulk.bytes()
+        self.probe_bytes + self.lanes.bytes()
     }
 
     /// Drops all messages.
     pub fn clear(&mut self) {
-        *self = Self::new(self.high_watermark);
+        self.probes.clear();
+        self.probe_bytes = 0;
+        self.lanes.clear();
+        self.congested.clear();
     }
 }
 
@@ -126,7 +130,7 @@ mod tests {
 
     use super::*;
     use crate::id::{Boot, ChildId, HubId, Member, NodeId};
-    use crate::node::links::weight::OVERHEAD;
+    use crate::wire::PROTOCOL;
     use crate::wire::protocol::{
         Assignment, Batch, HandoverStep, HubMessage, Message, WireAssign, WireDot, WireMemory,
     };
@@ -134,35 +138,37 @@ mod tests {
     const KIB: usize = 1_024;
 
     fn swim(len: usize) -> Packet {
-        Packet(Message::Swim(Bytes::from(vec![7; len - OVERHEAD])))
+        Packet(Message::Swim(Bytes::from(vec![7; len - Message::Keepalive.weight()])))
     }
 
     fn take(queue: &mut SendQueue, room: usize) -> (Vec<Packet>, bool) {
         let mut taken = Vec::new();
-        let drained = queue.dequeue(room, &mut taken);
+        let drained = queue.dequeue(Time::ZERO, room, &mut taken);
         (taken, drained)
     }
 
     #[test]
-    fn probes_overtake_bulk_messages() {
-        let mut queue = SendQueue::new(8 * KIB);
+    fn probes_overtake_other_messages() {
+        let mut queue = SendQueue::new(8 * KIB, PROTOCOL);
         for _ in 0..4 {
-            queue.enqueue(Lane::Bulk, swim(KIB));
+            queue.enqueue(Time::ZERO, Lane::Mail, swim(KIB));
         }
 
-        queue.enqueue(Lane::Probe, Packet::KEEPALIVE);
+        queue.enqueue(Time::ZERO, Lane::Probe, Packet::KEEPALIVE);
         assert_eq!(take(&mut queue, 2 * KIB), ([Packet::KEEPALIVE, swim(KIB), swim(KIB)].into(), false));
         assert_eq!(take(&mut queue, 64 * KIB).0.len(), 2);
         assert_eq!(take(&mut queue, 64 * KIB).0, []);
     }
 
     #[test]
-    fn congestion_drops_bulk_but_not_probes() {
-        let mut queue = SendQueue::new(4 * KIB);
-        let push = |queue: &mut SendQueue| queue.enqueue(Lane::Bulk, swim(KIB));
+    fn a_congested_lane_drops_only_its_own_messages() {
+        let mut queue = SendQueue::new(4 * KIB, PROTOCOL);
+        let push = |queue: &mut SendQueue| queue.enqueue(Time::ZERO, Lane::Mail, swim(KIB));
         assert_eq!([(); 4].map(|()| push(&mut queue)), [Pushed::Queued; 4]);
         assert_eq!([(); 2].map(|()| push(&mut queue)), [Pushed::Overflowed, Pushed::Dropped]);
-        assert_eq!(queue.enqueue(Lane::Probe, Packet::KEEPALIVE), Pushed::Queued);
+        assert_eq!(queue.enqueue(Time::ZERO, Lane::Probe, Packet::KEEPALIVE), Pushed::Queued);
+        assert_eq!(queue.enqueue(Time::ZERO, Lane::Hub, swim(KIB)), Pushed::Queued);
+        assert_eq!(queue.enqueue(Time::ZERO, Lane::State, swim(KIB)), Pushed::Queued);
         assert!(!take(&mut queue, 2 * KIB).1);
         assert_eq!(push(&mut queue), Pushed::Dropped, "half is not drained");
         assert!(take(&mut queue, KIB).1);
@@ -171,9 +177,9 @@ mod tests {
 
     #[test]
     fn offers_take_only_half_of_the_queue() {
-        let mut queue = SendQueue::new(4 * KIB);
-        assert_eq!([(); 3].map(|()| queue.offer(swim(KIB))), [true, true, false]);
-        assert_eq!(queue.enqueue(Lane::Bulk, swim(2 * KIB)), Pushed::Queued);
+        let mut queue = SendQueue::new(4 * KIB, PROTOCOL);
+        assert_eq!([(); 3].map(|()| queue.offer(Time::ZERO, swim(KIB))), [true, true, false]);
+        assert_eq!(queue.enqueue(Time::ZERO, Lane::Mail, swim(2 * KIB)), Pushed::Queued);
     }
 
     #[test]
@@ -194,10 +200,11 @@ mod tests {
             HubMessage::Batch { epoch: 1, number: 1, batch: Arc::new(Batch { assigns, ..Batch::default() }) },
             HubMessage::Rumor { origin, view: 1, told: bitmap, batch: Arc::default() },
         ] {
-            let mut queue = SendQueue::new(4 * KIB);
+            let mut queue = SendQueue::new(4 * KIB, PROTOCOL);
             let description = format!("{body:?}");
-            let pushed = (0..100)
-                .map(|_| queue.enqueue(Lane::Bulk, Packet(Message::Hub { hub: hub.clone(), body: body.clone() })));
+            let pushed = (0..100).map(|_| {
+                queue.enqueue(Time::ZERO, Lane::Mail, Packet(Message::Hub { hub: hub.clone(), body: body.clone() }))
+            });
             let queued = pushed.filter(|pushed| *pushed == Pushed::Queued).count();
             assert!((1..=2).contains(&queued), "{queued} of {}", &description[..description.len().min(40)]);
         }
@@ -205,9 +212,9 @@ mod tests {
 
     #[test]
     fn probes_are_bounded_too() {
-        let mut queue = SendQueue::new(4 * KIB);
+        let mut queue = SendQueue::new(4 * KIB, PROTOCOL);
         let pushed = (0..1_000)
-            .filter(|_| queue.enqueue(Lane::Probe, swim(KIB)) == Pushed::Queued)
+            .filter(|_| queue.enqueue(Time::ZERO, Lane::Probe, swim(KIB)) == Pushed::Queued)
             .count();
         assert_eq!(pushed, MAX_PROBE_BYTES / KIB);
     }

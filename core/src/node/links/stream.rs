@@ -16,7 +16,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 const SLOW_HANDSHAKE: Duration = Duration::from_millis(500);
 /// How long the socket may accept no bytes while output is pending.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How many bytes are encoded at a time, unless a single message is larger. This bounds how long a probe waits.
+/// How many bytes of a lane are encoded at a time, unless a single message is larger. This bounds how long a probe waits.
 const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -85,7 +85,7 @@ impl Stream {
         loop {
             if let (true, Stage::Open { peer, queue, .. }) = (self.out.is_empty(), &mut self.stage) {
                 let mut messages = Vec::new();
-                drained |= queue.dequeue(CHUNK_BYTES, &mut messages);
+                drained |= queue.dequeue(now, CHUNK_BYTES, &mut messages);
                 for message in messages {
                     if let Err(error) = message.encode_frame(peer.version, &mut self.out) {
                         crate::util::log::error!(peer = %peer.member, %error, "a message could not be sent");

@@ -99,8 +99,7 @@ impl Node {
             let mut peer = Peer::new(member(node), self.now);
             peer.advance_phase(*phase, false);
             peer.channel.skip_listing(Default::default(), ME);
-            peer.channel
-                .replace_mark(Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 }));
+            peer.channel.replace_mark(Some(self.view.mark(4)));
             self.peers.insert(peer);
         }
 

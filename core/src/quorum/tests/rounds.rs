@@ -47,7 +47,7 @@ fn mark_waits_until_a_lost_members_lease_has_ended() {
         } else {
             a.now = end;
         }
-        assert_eq!(a.mark(), Some(Mark { view: a.view.hash(), number: a.view.epoch(), ballot: 0 }));
+        assert_eq!(a.mark(), Some(a.view.mark(0)));
     }
 }
 

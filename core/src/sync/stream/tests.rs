@@ -270,7 +270,7 @@ fn an_early_batch_is_buffered_until_its_turn() {
 
 #[test]
 fn complete_listing_replaces_older_rows() {
-    let mark = Mark { view: 9, number: 1, ballot: 0 };
+    let mark = Mark { view: 9, roster: 0, number: 1, ballot: 0 };
     let last = Batch { snapshot: Snapshot::Last, ..Batch::default() };
     let mut inbound = Inbound::default();
     assert_eq!((inbound.host(), inbound.stream_epoch(), inbound.stream_position_of(1)), (None, 0, None));

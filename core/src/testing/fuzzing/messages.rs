@@ -7,17 +7,18 @@ use alloc::vec::Vec;
 use crate::api::status::LeaveAccount;
 use crate::config::HubConfig;
 use crate::driver::{LoadSample, Packet, StateUse, StopReason};
-use crate::id::{Member, Token};
+use crate::id::{Kind, Member, Token};
 use crate::monitor::EndReason;
 use crate::request::CallError;
 use crate::spec::MetaValue;
+use crate::wire::PROTOCOL;
 use crate::wire::codec::encode;
 use crate::wire::protocol::{
-    Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Form, HandoverStep, HealRank, Hello,
-    HubMessage, Keeping, Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Refusal, Refusals,
+    Act, Assignment, Attributes, Batch, CallInquiry, CallReport, CallTerms, Callee, Form, HandoverStep, HealRank,
+    Hello, HubMessage, Keeping, Known, KnownKinds, MailRequest, Mark, Message, Pause, Phase, Prompt, Refusal, Refusals,
     RowState, Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, Wait, WireAbsence, WireAck, WireAssign,
-    WireAttached, WireCast, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss,
-    WireMemory, WireMetadata, WirePast, WireRow, WireSeen, WireStop, WireSuspect, WireTerms,
+    WireAttached, WireCall, WireCast, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife,
+    WireLoss, WireMemory, WireMetadata, WireOffer, WirePast, WireRow, WireSeen, WireStop, WireSuspect, WireTerms,
 };
 use bytes::Bytes;
 
@@ -31,6 +32,7 @@ impl Draw<'_> {
                 0 => Message::Keepalive,
                 1 => Message::Ping,
                 _ => Message::Part {
+                    is_state: self.coin(),
                     offset: self.byte().into(),
                     bytes: self.frame(config, me).into(),
                     is_last: self.coin(),
@@ -141,10 +143,8 @@ impl Draw<'_> {
             }
             14 if self.coin() => self.mail(),
             14 => {
-                let number = self.number();
-                let id = self.child();
-                let sequence = self.number();
-                HubMessage::Call { number, id, sequence, reply: self.coin(), payload: self.raw(4).into() }
+                let form = self.one(&[Form::Call, Form::Cast]);
+                self.call(CallTerms { form, wait: Wait::Never }, None)
             }
             15 if self.below(4) == 0 => {
                 let first_boot = self.member().boot;
@@ -227,6 +227,7 @@ impl Draw<'_> {
                 ..LeaveAccount::default()
             }),
             0 => HubMessage::MailKept { id },
+            1 if self.coin() => HubMessage::Mail { number, id, request: MailRequest::Hurry(self.number()) },
             1 => HubMessage::Mail { number, id, request: MailRequest::Flush },
             2 => {
                 let casts = self.some(|draw| WireCast { payload: draw.raw(4).into(), trace: None });
@@ -239,14 +240,29 @@ impl Draw<'_> {
             }
             _ => {
                 let waits = [Wait::Never, Wait::InBacklog, Wait::ForRoom(self.span())];
-                let forms = [Form::Call, Form::Cast, Form::PinnedCast, Form::CallWithin(self.short())];
-                let terms = CallTerms { form: self.one(&forms), wait: self.one(&waits) };
-                let sequence = self.number();
+                let form = self.one(&[Form::Call, Form::Cast, Form::PinnedCast]);
+                let terms = CallTerms { form, wait: self.one(&waits) };
                 let kind = self.coin().then_some(kind);
-                let payload = self.raw(4).into();
-                HubMessage::CallWithTerms { number, id, sequence, terms, kind, trace: None, payload }
+                self.call(terms, kind)
             }
         }
+    }
+
+    fn call(&mut self, terms: CallTerms, kind: Option<Kind>) -> HubMessage {
+        HubMessage::Call(WireCall {
+            number: self.number(),
+            id: self.child(),
+            to: match self.below(8) {
+                0 => Callee::Keeper,
+                1 => Callee::Service,
+                _ => Callee::Instance(self.number()),
+            },
+            terms,
+            timeout_ms: self.coin().then(|| self.short()),
+            kind,
+            trace: None,
+            payload: self.raw(4).into(),
+        })
     }
 
     fn handover(&mut self) -> HubMessage {
@@ -255,35 +271,17 @@ impl Draw<'_> {
             false => StateUse::Merge { token: self.token() },
         };
         let step = match self.below(7) {
-            0 if self.coin() => {
-                let len = self.number();
-                let checksum = self.number();
-                let id = self.number();
-                let includes = self.some(Self::number);
-                match self.coin().then(|| [(); 3].map(|()| self.number())) {
-                    Some(belongings) if self.coin() => HandoverStep::OfferWithPast {
-                        len,
-                        checksum,
-                        why,
-                        id,
-                        includes,
-                        belongings,
-                        sent_at: crate::Time(self.number()),
-                        past: self.past().into(),
-                    },
-                    Some(belongings) => HandoverStep::OfferWhole {
-                        len,
-                        checksum,
-                        why,
-                        id,
-                        includes,
-                        belongings,
-                        sent_at: crate::Time(self.number()),
-                    },
-                    None => HandoverStep::OfferWithId { len, checksum, why, id, includes },
-                }
-            }
-            0 => HandoverStep::Offer { len: self.number(), checksum: self.number(), why },
+            0 if self.coin() => HandoverStep::Offer(WireOffer {
+                len: self.number(),
+                checksum: self.number(),
+                why,
+                id: self.number(),
+                includes: self.some(Self::number),
+                belongings: [(); 3].map(|()| self.number()),
+                sent_at: crate::Time(self.number()),
+                past: self.coin().then(|| self.past().into()),
+            }),
+            0 => HandoverStep::Offer(WireOffer::plain(self.number(), self.number(), why, self.number())),
             1 => HandoverStep::Chunk { offset: self.number(), bytes: self.raw(4).into() },
             2 => HandoverStep::Ack { upto: self.number(), granted: self.number() },
             3 => HandoverStep::Taken(Ok(())),
@@ -308,11 +306,15 @@ impl Draw<'_> {
         let honest = self.byte() > 15;
         Hello {
             config: if honest { config.digest() } else { self.number() },
-            terms: WireTerms::from(if honest {
-                config.fields()
-            } else {
-                self.some(|_| ("a".into(), "b".into()))
-            }),
+            terms: WireTerms {
+                shared: if honest {
+                    Vec::new()
+                } else {
+                    self.some(|_| ("a".into(), "b".into()))
+                },
+                protocol: self.one(&[PROTOCOL, PROTOCOL, PROTOCOL - 1, 0]),
+                ..WireTerms::default()
+            },
             phase: self.phase(),
             minted: self.boot(),
             position: self.coin().then(|| (self.short(), self.number())),
@@ -420,6 +422,9 @@ impl Draw<'_> {
             token: self.number(),
             role: self.role(),
             state: self.one(&states),
+            rank: (self.byte() > 191).then(|| self.heal_rank()),
+            is_deposit: self.byte() > 223,
+            is_restart: self.byte() > 223,
         }
     }
 
@@ -459,7 +464,12 @@ impl Draw<'_> {
     }
 
     fn batch(&mut self) -> Batch {
-        let mark = |draw: &mut Self| Mark { view: draw.number(), number: draw.number(), ballot: draw.number() };
+        let mark = |draw: &mut Self| Mark {
+            view: draw.number(),
+            roster: draw.number(),
+            number: draw.number(),
+            ballot: draw.number(),
+        };
         Batch {
             origins: vec![self.member(), self.member()],
             starts: self.some(Self::entry),
@@ -474,9 +484,6 @@ impl Draw<'_> {
             attributes: (self.byte() > 191).then(|| self.attributes()),
             log: self.number(),
             token: self.number(),
-            restarted: self.some(Self::number),
-            deposits: self.some(Self::number),
-            ranks: self.some(|draw| (draw.short(), draw.heal_rank())),
             waiting: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
             unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
@@ -503,7 +510,6 @@ impl Draw<'_> {
             reason: "no".into(),
             children: draw.some(Self::child),
             is_whole: draw.coin(),
-            is_last_resort: draw.coin(),
             retried: draw.coin().then(|| draw.child()),
         };
         Refusals {

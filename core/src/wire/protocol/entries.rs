@@ -6,6 +6,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
+use super::HealRank;
 use crate::id::{ChildId, NodeId};
 use crate::spec::{ChildSpec, Role};
 use crate::wire::bounded;
@@ -122,6 +123,12 @@ pub struct WireRow {
     pub role: Role,
     /// The instance's lifecycle state.
     pub state: RowState,
+    /// The copy's rank in a heal, if it has rivals.
+    pub rank: Option<HealRank>,
+    /// Whether the row stands for a deposit, or for its holder.
+    pub is_deposit: bool,
+    /// Whether the instance is the restart of a child that exited on its own.
+    pub is_restart: bool,
 }
 
 /// A removed registry row: an instance on the sender that no longer exists.

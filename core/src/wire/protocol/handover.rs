@@ -17,14 +17,7 @@ use crate::wire::bounded;
 pub enum HandoverStep {
     /// The source offers a state to the target instance. Answered by `Ack`, or by `Taken` if the whole state has
     /// already arrived.
-    Offer {
-        /// The size of the state, in bytes.
-        len: u64,
-        /// The state's checksum (XXH3, 64 bits).
-        checksum: u64,
-        /// Whether the target adopts or merges the state.
-        why: StateUse,
-    },
+    Offer(WireOffer),
     /// A chunk of the state.
     Chunk {
         /// The chunk's offset in the state, in bytes.
@@ -47,58 +40,45 @@ pub enum HandoverStep {
     Commit,
     /// Cancels the move: the source keeps serving, and the target instance must end.
     Abort,
-    /// An `Offer` that identifies its state, so that no copy merges a state that it already includes.
-    OfferWithId {
-        /// The size of the state, in bytes.
-        len: u64,
-        /// The state's checksum (XXH3, 64 bits).
-        checksum: u64,
-        /// Whether the target adopts or merges the state.
-        why: StateUse,
-        /// The state's id, which stays the same whichever instance offers it.
-        id: u64,
-        /// The ids of the most recent other states that this state already includes, oldest first.
-        #[serde(with = "bounded::list")]
-        includes: Vec<u64>,
-    },
-    /// An `OfferWithId` whose bytes end with the child's [belongings](crate::driver::Belongings).
-    OfferWhole {
-        /// The size of the state and the belongings, in bytes.
-        len: u64,
-        /// Their checksum (XXH3, 64 bits).
-        checksum: u64,
-        /// Whether the target adopts or merges the state.
-        why: StateUse,
-        /// The state's id.
-        id: u64,
-        /// The ids of the states that this state includes.
-        #[serde(with = "bounded::list")]
-        includes: Vec<u64>,
-        /// The size of each field of the belongings, in bytes.
-        belongings: [u64; 3],
-        /// When this offer was sent, on the clock that the belongings refer to.
-        sent_at: Time,
-    },
     /// Answers the `Commit` of a deposit: the target's node keeps the state until an instance serves with it.
     Keeps,
-    /// An `OfferWhole` from a node that has lost members.
-    OfferWithPast {
-        /// The size of the state and the belongings, in bytes.
-        len: u64,
-        /// Their checksum (XXH3, 64 bits).
-        checksum: u64,
-        /// Whether the target adopts or merges the state.
-        why: StateUse,
-        /// The state's id.
-        id: u64,
-        /// The ids of the states that this state includes.
-        #[serde(with = "bounded::list")]
-        includes: Vec<u64>,
-        /// The size of each field of the belongings, in bytes.
-        belongings: [u64; 3],
-        /// When this offer was sent, on the clock that the belongings refer to.
-        sent_at: Time,
-        /// The facts by which the state ranks in a heal.
-        past: Box<WirePast>,
-    },
+}
+
+/// The description of a state that its source offers.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct WireOffer {
+    /// The size of the state and the child's [belongings](crate::driver::Belongings), which follow it, in bytes.
+    pub len: u64,
+    /// Their checksum (XXH3, 64 bits).
+    pub checksum: u64,
+    /// Whether the target adopts or merges the state.
+    pub why: StateUse,
+    /// The state's id, which stays the same whichever instance offers it. No copy merges a state that it includes.
+    pub id: u64,
+    /// The ids of the most recent other states that this state already includes, oldest first.
+    #[serde(with = "bounded::list")]
+    pub includes: Vec<u64>,
+    /// The size of each field of the belongings, in bytes.
+    pub belongings: [u64; 3],
+    /// When this offer was sent, on the clock that the belongings refer to.
+    pub sent_at: Time,
+    /// The facts by which the state ranks in a heal, if its node has lost members.
+    pub past: Option<Box<WirePast>>,
+}
+
+impl WireOffer {
+    /// The offer of a state that has no belongings, and includes no other.
+    #[must_use]
+    pub fn plain(len: u64, checksum: u64, why: StateUse, id: u64) -> Self {
+        Self {
+            len,
+            checksum,
+            why,
+            id,
+            includes: Vec::new(),
+            belongings: [0; 3],
+            sent_at: Time::ZERO,
+            past: None,
+        }
+    }
 }

@@ -13,6 +13,7 @@ mod grant;
 mod handover;
 mod heal;
 mod history;
+mod lane;
 mod mail;
 mod member;
 mod quorum;
@@ -20,6 +21,7 @@ mod refusals;
 mod seen;
 mod start;
 mod terms;
+mod weight;
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -31,7 +33,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::status::LeaveAccount;
 use crate::driver::LoadSample;
-use crate::id::{Boot, ChildId, HubId, Kind, Member, NodeId};
+use crate::id::{Boot, ChildId, HubId, Member, NodeId};
 use crate::monitor::EndReason;
 use crate::request::CallError;
 use crate::spec::ChildSpec;
@@ -40,16 +42,15 @@ use crate::wire::bounded;
 pub use crate::api::status::Attributes;
 pub use attached::{VersionedKey, VersionedMetadata, WireAttached, WireMetadata};
 pub use batch::{Batch, Prompt, Snapshot, WireAck};
-pub use call::{CallInquiry, CallReport, WireTrace};
+pub use call::{CallInquiry, CallReport, CallTerms, Callee, Form, Wait, WireCall, WireTrace};
 pub use entries::{
     Assignment, Pause, RowState, WireAssign, WireDot, WireEntry, WireFailure, WireGone, WireRow, WireStop, WireSuspect,
 };
 pub use grant::{Act, Stamp, WireGrant};
-pub use handover::HandoverStep;
+pub use handover::{HandoverStep, WireOffer};
 pub use heal::{HealRank, WireAbsence, WirePast};
 pub use history::WireHistory;
-pub(crate) use mail::CallRef;
-pub use mail::{CallTerms, Form, MailRequest, Wait, WireCast};
+pub use mail::{MailRequest, WireCast};
 pub use member::Phase;
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use refusals::{Keeping, KnownKinds, Refusal, Refusals};
@@ -101,8 +102,10 @@ pub enum Message {
     },
     /// Asks the receiver to send one keep-alive now, and no unsolicited ones on this link.
     Ping,
-    /// A piece of a large encoded message. Small calls and probes travel between the pieces.
+    /// A piece of a large encoded message. Other messages travel between the pieces.
     Part {
+        /// Whether the message takes the lane of states. That lane and the mail may each have one message in pieces.
+        is_state: bool,
         /// Where the piece begins in the message.
         offset: u32,
         /// The piece.
@@ -233,20 +236,8 @@ pub enum HubMessage {
         /// The pins and the changed metadata of the starts in `dots` and `entries`.
         assigns: WireAttached,
     },
-    /// A message to a child on the receiving node.
-    Call {
-        /// The caller's number for this call; never reused.
-        number: u64,
-        /// The child.
-        id: ChildId,
-        /// The instance's sequence number on the receiving node.
-        sequence: u64,
-        /// Whether an answer is wanted.
-        reply: bool,
-        /// The message.
-        #[serde(with = "bounded::payload")]
-        payload: Bytes,
-    },
+    /// A call or a cast.
+    Call(WireCall),
     /// The answer to a [`HubMessage::Call`].
     CallReply {
         /// The caller's number for the call.
@@ -329,7 +320,7 @@ pub enum HubMessage {
         /// How long the sender waits for the decision.
         timeout: Duration,
     },
-    /// Asks for the outcome of calls that have no answer.
+    /// Asks for the outcome of calls that have no answer. A leaver's goodbye is one too.
     CallInquiry(CallInquiry),
     /// The answer to a [`HubMessage::CallInquiry`].
     CallReport(CallReport),
@@ -371,22 +362,6 @@ pub enum HubMessage {
         /// The responder's report.
         history: WireHistory,
     },
-    /// A [`HubMessage::Call`] with its caller's trace context.
-    TracedCall {
-        /// The caller's number for this call; never reused.
-        number: u64,
-        /// The child.
-        id: ChildId,
-        /// The instance's sequence number on the receiving node.
-        sequence: u64,
-        /// Whether an answer is wanted.
-        reply: bool,
-        /// The message.
-        #[serde(with = "bounded::payload")]
-        payload: Bytes,
-        /// The caller's span.
-        trace: Arc<WireTrace>,
-    },
     /// Opaque data for a layer built on top of the receiver's hub, such as subscriptions.
     Datagram {
         /// The bytes.
@@ -424,24 +399,6 @@ pub enum HubMessage {
         #[serde(with = "bounded::list")]
         ends: Vec<(u64, EndReason)>,
     },
-    /// A [`HubMessage::Call`] with further terms.
-    CallWithTerms {
-        /// The caller's number for this call; never reused.
-        number: u64,
-        /// The child.
-        id: ChildId,
-        /// The instance's sequence number on the receiving node.
-        sequence: u64,
-        /// How the receiver treats the message.
-        terms: CallTerms,
-        /// The kind that the child must have, if the sender cannot be sure of it.
-        kind: Option<Kind>,
-        /// The caller's span.
-        trace: Option<Arc<WireTrace>>,
-        /// The message.
-        #[serde(with = "bounded::payload")]
-        payload: Bytes,
-    },
     /// Announces that the sender keeps casts for a child that moves to the receiver. Newer messages must wait for them.
     MailKept {
         /// The child.
@@ -466,6 +423,15 @@ pub enum HubMessage {
 }
 
 impl HubMessage {
+    /// `None` unless this message is a call or a cast.
+    #[must_use]
+    pub fn as_call(&self) -> Option<&WireCall> {
+        match self {
+            Self::Call(call) => Some(call),
+            _ => None,
+        }
+    }
+
     /// Whether the message is about the quorum, and so applies only if both nodes use the same partition strategy.
     pub(crate) fn is_about_quorum(&self) -> bool {
         matches!(

@@ -13,6 +13,8 @@ use crate::wire::bounded;
 pub struct Mark {
     /// The view's hash.
     pub view: u64,
+    /// A hash of only the names and incarnations in the view; 0 if it is unknown.
+    pub roster: u64,
     /// The epoch under which the view is installed. If the same members form a view again later, it has a new epoch.
     pub number: u64,
     /// The highest ballot that the member has recorded. A ballot is the part of a fencing token that grows with each
@@ -23,7 +25,7 @@ pub struct Mark {
 impl Mark {
     /// Stands for a mark that its sender holds back. It matches no view, since epochs start at 1. A receiver needs some
     /// mark in a stream to notice later that the sender has dropped it (rule H4 in `docs/internals/placement.md`).
-    pub(crate) const HELD: Self = Self { view: 0, number: 0, ballot: 0 };
+    pub(crate) const HELD: Self = Self { view: 0, roster: 0, number: 0, ballot: 0 };
 }
 
 /// Whether a member counts towards a quorum.

@@ -18,8 +18,7 @@ pub struct Refusals {
     /// The kinds on whose states the member has failed.
     #[serde(with = "bounded::list")]
     pub failed: Vec<Refusal>,
-    /// The batch's tail carries this.
-    #[serde(skip)]
+    /// The facts about the states that the member keeps.
     pub keeping: Keeping,
 }
 
@@ -48,8 +47,6 @@ pub struct Refusal {
     pub children: Vec<ChildId>,
     /// Whether the member refuses all other children of the kind too, except those that it has already.
     pub is_whole: bool,
-    /// Unused, but a byte on the wire. A node sends false.
-    pub is_last_resort: bool,
     /// The one child that the member wants to try again.
     pub retried: Option<ChildId>,
 }

@@ -26,10 +26,10 @@ use crate::driver::{Belongings, ChildEvent, Input, Packet, Queued, Request, Send
 use crate::id::{HubId, RequestId};
 use crate::steering::Steer;
 use crate::time::Time;
-use crate::wire::DecodeError;
 use crate::wire::codec::decode_body;
 use crate::wire::protocol::Message;
 use crate::wire::version::OLDEST;
+use crate::wire::{DecodeError, v10};
 
 /// The first bytes of an envelope. A real membership datagram begins with the length of a name, and so never with 0.
 const MARK: &[u8] = b"\0envelope";
@@ -60,15 +60,13 @@ fn open_input(input: &Input) -> Option<Input> {
 }
 
 /// The message inside an envelope. A message without one is stored as it travels on a link.
-fn open_message(mut message: Message) -> Message {
-    if let Message::Swim(bytes) = &message
-        && let Some(Ok(inside)) = bytes.strip_prefix(MARK).map(decode_body)
+fn open_message(message: v10::Message) -> Message {
+    if let v10::Message::Swim(bytes) = &message
+        && let Some(Ok(inside)) = bytes.strip_prefix(MARK).map(decode_body::<v10::Message>)
     {
-        return inside;
+        return inside.into();
     }
-
-    message.restore();
-    message
+    message.into()
 }
 
 fn unknown(what: &str, tag: u32) -> DecodeError {

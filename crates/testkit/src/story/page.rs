@@ -142,7 +142,7 @@ impl Replay {
     /// Matches a received message with its send. Queues are FIFO, so earlier messages in the same queue were lost.
     fn match_with_send(&mut self, from: &NodeId, message: &Packet) {
         let from = self.recorder.lane(from.as_str());
-        for queue in [Lane::Probe, Lane::Bulk] {
+        for queue in [Lane::Probe, Lane::Hub, Lane::State, Lane::Mail] {
             let queue = self.in_flight.entry((from, self.lane, queue)).or_default();
             if let Some(at) = queue.iter().position(|(_, sent)| sent == message) {
                 for (number, _) in queue.drain(..at) {

@@ -352,7 +352,7 @@ impl Driver {
     fn send(&mut self, now: Time, to: Member, lane: Lane, message: Packet) {
         self.shortcuts.record_send(&to, &message);
         let loss = message.loss_report();
-        match self.links.send(&to, lane, message) {
+        match self.links.send(now, &to, lane, message) {
             Some(Pushed::Queued) => return,
             Some(Pushed::Overflowed) => {
                 self.shared.stats.messages_dropped.increment();

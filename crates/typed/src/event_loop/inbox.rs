@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 use futures_util::task::AtomicWaker;
+use process_hub_core::__private::{self as core, Turn};
 use process_hub_core::Time;
 use process_hub_core::driver::ChildEvent;
 use tokio::sync::mpsc;
@@ -36,7 +37,10 @@ pub(crate) struct Inbox {
     pub(crate) reports: Vec<ChildReport>,
     /// A burst of dropped monitors. No other input depends on these reports, so each wait passes on only one batch.
     dropped_monitors: Vec<ChildReport>,
-    pub(crate) session_events: Vec<SessionEvent>,
+    /// The links' events that the last wait has received. It moves them on to `session_events`.
+    new_events: Vec<SessionEvent>,
+    /// The links' events, in the order in which the driver handles them. They may last for several turns.
+    pub(crate) session_events: core::Inbox<SessionEvent>,
     pub(super) alarm: Alarm,
     /// Whether the last wait gave the thread to other tasks.
     pub(super) has_slept: bool,
@@ -97,7 +101,6 @@ impl Inbox {
     ) -> Self {
         let commands = Vec::new();
         let reports = Vec::new();
-        let news = Vec::new();
         let signals = Arc::new(ReadyChannels::default());
         Self {
             wakers: Source::ALL.map(|source| Arc::new(ChannelWaker(signals.clone(), source)).into()),
@@ -111,7 +114,8 @@ impl Inbox {
             commands,
             reports,
             dropped_monitors: Vec::new(),
-            session_events: news,
+            new_events: Vec::new(),
+            session_events: core::Inbox::default(),
             alarm: Alarm::default(),
             has_slept: false,
         }
@@ -174,7 +178,7 @@ impl Inbox {
 
                         received
                     }
-                    Source::Links => self.from_links.poll_recv_many(cx, &mut self.session_events, MAX_BATCH),
+                    Source::Links => self.from_links.poll_recv_many(cx, &mut self.new_events, MAX_BATCH),
                     Source::Store => self.from_store.poll_recv_many(cx, &mut self.write_results, MAX_BATCH),
                 };
 
@@ -194,7 +198,11 @@ impl Inbox {
                 any = true;
             }
 
-            if any {
+            for event in self.new_events.drain(..) {
+                queue_event(&mut self.session_events, event);
+            }
+
+            if any || !self.session_events.is_empty() {
                 return Poll::Ready(WakeReason::Inputs);
             }
             if due {
@@ -207,12 +215,53 @@ impl Inbox {
     }
 }
 
+/// Queues a link's event, with the hub's own messages ahead of the mail that waits.
+fn queue_event(queue: &mut core::Inbox<SessionEvent>, mut event: SessionEvent) {
+    // With nothing to overtake, the event need not be split.
+    if queue.is_empty() {
+        return queue.push(Turn::Ahead, event);
+    }
+
+    if let SessionEvent::Messages(received) = &mut event
+        && let Some(ahead) = received.split_ahead()
+    {
+        queue.push(Turn::Ahead, SessionEvent::Messages(ahead));
+    }
+    queue.push(Turn::Mail, event);
+}
+
 #[cfg(test)]
 mod tests {
-    use process_hub_core::id::{HubId, RequestId};
+    use process_hub_core::driver::Packet;
+    use process_hub_core::id::{Boot, HubId, Member, NodeId, RequestId};
+    use process_hub_core::internals::{HubMessage, Message};
+    use process_hub_core::wire::VERSIONS;
 
     use super::*;
+    use crate::links::{LinkId, Received};
     use crate::testing::TestRuntime;
+
+    #[test]
+    fn the_hubs_messages_overtake_waiting_mail_except_on_an_older_link() {
+        let packet = |body| Packet(Message::Hub { hub: HubId::new("hub").unwrap(), body });
+        let mail = || packet(HubMessage::Datagram { payload: "event".into() });
+        let own = || packet(HubMessage::Resync { epoch: 1 });
+
+        for (version, place) in [(*VERSIONS.end(), 1), (*VERSIONS.start(), 4)] {
+            let mut queue = core::Inbox::default();
+            for messages in [vec![mail()], vec![mail(), mail()], vec![mail(), own(), mail()]] {
+                let from = Member { node: NodeId::new("n2").unwrap(), boot: Boot(1) };
+                let received = Received { link: LinkId(1), from, version, messages, handled: None, room: None };
+                queue_event(&mut queue, SessionEvent::Messages(received));
+            }
+
+            let mut handled = Vec::new();
+            while let Some(SessionEvent::Messages(received)) = queue.pop() {
+                handled.extend(received.messages);
+            }
+            assert_eq!((handled.len(), handled.iter().position(|it| *it == own())), (6, Some(place)));
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn later_reports_join_the_received_ones_in_order() {

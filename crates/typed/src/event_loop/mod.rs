@@ -91,6 +91,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the driver handles inputs before it checks timers and links. If probes and keep-alives waited for a whole
 /// burst of other work, peers would consider this node dead.
 const MAX_TURN_TIME: Duration = Duration::from_millis(5);
+/// After this many of the links' messages, the driver looks for new ones, which may go ahead of the remaining mail.
+const MAX_MESSAGES_PER_TURN: usize = 1_024;
 
 /// How often the driver reports to the core which peers have sent data, even if their messages are still queued.
 const LIVENESS_PERIOD: Duration = Duration::from_millis(100);
@@ -389,11 +391,18 @@ impl Driver {
     async fn handle_inbox(&mut self, inbox: &mut Inbox) {
         self.confirm_writes(take(&mut inbox.write_results));
 
-        let mut events = take(&mut inbox.session_events);
         let mut reports = take(&mut inbox.reports);
         let mut commands = take(&mut inbox.commands);
 
-        for event in events.drain(..) {
+        let mut handled = 0;
+        while handled < MAX_MESSAGES_PER_TURN
+            && let Some(event) = inbox.session_events.pop()
+        {
+            handled += if let SessionEvent::Messages(received) = &event {
+                received.messages.len()
+            } else {
+                1
+            };
             let now = self.maintain_and_yield(inbox).await;
             self.handle_session_event(now, event);
         }
@@ -430,7 +439,6 @@ impl Driver {
         }
 
         // Keep the buffers.
-        inbox.session_events = events;
         inbox.reports = reports;
         inbox.commands = commands;
     }
@@ -609,7 +617,7 @@ impl Driver {
         let mut listening = true;
         while (listening || !self.links.all_ended()) && self.now() < until {
             inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
-            for event in inbox.session_events.drain(..) {
+            while let Some(event) = inbox.session_events.pop() {
                 match event {
                     SessionEvent::Down { link, member, .. } => drop(self.links.link_down(link, &member)),
                     SessionEvent::NotListening => listening = false,

@@ -165,10 +165,10 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
     {
         let id = LinkId(self.next_link.fetch_add(1, Ordering::Relaxed));
-        let outbox = Arc::new(Outbox::new(self.limits.outbound_bytes));
         let urgent = Arc::new(Urgent::default());
         let (keep, kept) = oneshot::channel();
         let Proved { peer: wire::Peer { member, addr, known, version }, frames } = proved;
+        let outbox = Arc::new(Outbox::new(self.limits.outbound_bytes, version));
         if let Some(dialled) = &dialled {
             self.addresses.record_answer(&dialled.reached, &member);
         }

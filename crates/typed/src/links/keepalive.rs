@@ -52,7 +52,7 @@ impl StallGuard {
             for (outbox, urgent) in self.links().values() {
                 outbox.help_writer();
                 if urgent.pulse().needs_keepalive(stall, period) {
-                    outbox.push(Lane::Probe, Packet::KEEPALIVE);
+                    outbox.push(now, Lane::Probe, Packet::KEEPALIVE);
                     outbox.flush();
                     if stall >= period {
                         sent();
@@ -87,7 +87,7 @@ mod tests {
     async fn keepalives(turns: Duration) -> Vec<u64> {
         let runtime = TestRuntime::current();
         let guard = StallGuard::default();
-        let outbox = Arc::new(Outbox::new(1_024));
+        let outbox = Arc::new(Outbox::new(1_024, process_hub_core::wire::PROTOCOL));
         let began = runtime.now();
         let times = Mutex::new(Vec::new());
         guard.add(LinkId(1), outbox.clone(), Arc::default());
@@ -105,7 +105,7 @@ mod tests {
 
         let times = times.into_inner().unwrap();
         let mut queued = Vec::new();
-        let _ = outbox.poll_take(&mut Context::from_waker(Waker::noop()), 1_024, &mut queued);
+        let _ = outbox.poll_take(&mut Context::from_waker(Waker::noop()), began, 1_024, &mut queued);
         assert_eq!(queued, vec![Packet::KEEPALIVE; times.len()]);
 
         times

@@ -8,7 +8,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub_core::__private::causes::{MAX_LEN, with_causes};
 use process_hub_core::__private::host::tcp::LINGER;
-use process_hub_core::Time;
 use process_hub_core::driver::{Lane, Packet};
 use process_hub_core::id::Member;
 use process_hub_core::wire::FrameReader;
@@ -19,14 +18,14 @@ use tokio::sync::oneshot;
 use crate::links::outbox::{Outbox, WriterAction};
 use crate::links::urgent::Urgent;
 use crate::links::writer::Writer;
-use crate::links::{LinkId, SessionEvent, SessionEventSender, shortcuts};
+use crate::links::{LinkId, Received, SessionEvent, SessionEventSender, shortcuts};
 use crate::observe::log_backoff::Trouble;
 use crate::runtime::Runtime;
 use crate::runtime::wait::{unless, within, write_all};
 use crate::shared::NodeShared;
 
-/// The most bytes read or written at a time. This also limits how much data is written ahead of a newly queued
-/// failure-detection probe. Either is larger only if a single message exceeds this size.
+/// The most bytes read at a time, or written of one lane. This also limits how much data is written ahead of a newly
+/// queued probe or mark. Either is larger only if a single message exceeds this size.
 pub(crate) const MAX_CHUNK_BYTES: usize = 64 << 10;
 /// The size of the first read after a large frame.
 const HEAD_BYTES: usize = 4 << 10;
@@ -36,9 +35,6 @@ const MIN_READ_COST: usize = 1_024;
 const MAX_SPARE_MESSAGES: usize = 64;
 /// A write buffer that has grown beyond this size is freed. Shrinking would copy the buffer, and so would growing.
 const MAX_BUFFER_BYTES: usize = 256 << 10;
-/// If a large write takes this long, the link counts as slow for [`SLOW_MODE_DURATION`], and sends large messages in parts.
-const SLOW_WRITE_THRESHOLD: Duration = Duration::from_millis(20);
-const SLOW_MODE_DURATION: Duration = Duration::from_secs(60);
 
 /// The state that a link's reader and writer share.
 pub(crate) struct Link<R> {
@@ -155,7 +151,7 @@ impl<R: Runtime> Link<R> {
             .pulse()
             .answer_pings(messages, || self.node.stall_guard.stall(self.runtime.now()));
         if must_answer {
-            self.outbox.push(Lane::Probe, Packet::KEEPALIVE);
+            self.outbox.push(self.runtime.now(), Lane::Probe, Packet::KEEPALIVE);
             self.outbox.flush();
         }
 
@@ -184,7 +180,14 @@ impl<R: Runtime> Link<R> {
 
         // Most reads bring one message, and the room for several would be a large allocation.
         let messages = std::mem::replace(messages, Vec::with_capacity(1));
-        let event = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled, room };
+        let event = SessionEvent::Messages(Received {
+            link: self.id,
+            from: self.member.clone(),
+            version: self.version,
+            messages,
+            handled,
+            room: Some(room),
+        });
         let Err(refused) = self.events.try_send(event) else { return true };
         self.events.send(refused.into_inner()).await.is_ok()
     }
@@ -230,15 +233,13 @@ impl<R: Runtime> Link<R> {
         let mut messages = Vec::new();
         let mut buffer = Vec::new();
         let mut unsent = Trouble::default();
-        let mut slow_until = Time::ZERO;
         loop {
-            match poll_fn(|cx| self.outbox.poll_take(cx, MAX_CHUNK_BYTES, &mut messages)).await {
+            match poll_fn(|cx| self.outbox.poll_take(cx, self.runtime.now(), MAX_CHUNK_BYTES, &mut messages)).await {
                 WriterAction::Close => return Ok(()),
                 WriterAction::Write { drained } => {
                     self.urgent.pulse().note_write();
                     let payloads = self.encode(&mut messages, &mut buffer, &mut unsent);
                     let len = buffer.len() + payloads.iter().map(|(_, payload)| payload.len()).sum::<usize>();
-                    let began = (len >= MAX_CHUNK_BYTES).then(|| self.runtime.now());
 
                     let mut written = 0;
                     for (at, payload) in payloads {
@@ -247,14 +248,6 @@ impl<R: Runtime> Link<R> {
                         written = at;
                     }
                     write_all(&self.runtime, self.write_timeout, stream, &buffer[written..]).await?;
-
-                    if let Some(began) = began {
-                        let now = self.runtime.now();
-                        if now.since(began) >= SLOW_WRITE_THRESHOLD {
-                            slow_until = now + SLOW_MODE_DURATION;
-                        }
-                        self.outbox.allow_parts((now < slow_until).then_some(self.version));
-                    }
 
                     self.node.stats.bytes_sent.add(len as u64);
                     if drained {

@@ -40,14 +40,8 @@ pub(crate) use crate::links::survey::survey;
 pub(crate) enum SessionEvent {
     /// A dialled link is authenticated, and waits for the driver to decide whether to keep it.
     Opened(Opened),
-    /// Messages arrived. Until the driver drops `handled`, the link sends all later messages to the driver too.
-    Messages {
-        link: LinkId,
-        from: Member,
-        messages: Vec<Packet>,
-        handled: Option<oneshot::Sender<()>>,
-        room: OwnedSemaphorePermit,
-    },
+    /// Messages arrived.
+    Messages(Received),
     /// Urgent messages wait in a link's [`Urgent`] queue, or an accepted link waits in its own channel.
     Urgent,
     /// The congested outbox of the link to this member has fallen below its low-water mark.
@@ -60,6 +54,40 @@ pub(crate) enum SessionEvent {
     Search(SearchEvent),
     /// No more connections are accepted.
     NotListening,
+}
+
+/// The messages of one read.
+#[derive(Debug)]
+pub(crate) struct Received {
+    pub(crate) link: LinkId,
+    pub(crate) from: Member,
+    /// The protocol version of the link.
+    pub(crate) version: u16,
+    pub(crate) messages: Vec<Packet>,
+    /// Until the driver drops this, the link sends all later messages to the driver too.
+    pub(crate) handled: Option<oneshot::Sender<()>>,
+    /// The messages' part of the [`ReadBudget`].
+    pub(crate) room: Option<OwnedSemaphorePermit>,
+}
+
+impl Received {
+    /// Takes out the messages that may go ahead of earlier mail. The rest keeps `handled` and `room`, even if it is
+    /// empty, since the driver handles it later.
+    pub(crate) fn split_ahead(&mut self) -> Option<Self> {
+        let version = self.version;
+        let messages: Vec<_> = self.messages.extract_if(.., |message| message.goes_ahead(version)).collect();
+        if messages.is_empty() {
+            return None;
+        }
+        Some(Self {
+            link: self.link,
+            from: self.from.clone(),
+            version,
+            messages,
+            handled: None,
+            room: None,
+        })
+    }
 }
 
 /// An authenticated link.

@@ -64,27 +64,31 @@ pub(crate) enum WriterAction {
 }
 
 impl Outbox {
-    /// Creates an outbox that is congested when more than `high` bytes are queued.
-    pub(crate) fn new(high: usize) -> Self {
-        let state = State { queue: SendQueue::new(high), is_closing: false, offered: None, waker: None };
+    /// Creates the outbox of a link of this version. It is congested when a lane has more than `high` bytes.
+    pub(crate) fn new(high: usize, version: u16) -> Self {
+        let state = State {
+            queue: SendQueue::new(high, version),
+            is_closing: false,
+            offered: None,
+            waker: None,
+        };
         Self { state: Mutex::new(state), writer: OnceLock::new() }
     }
 
-    /// Appends a message to the queue that `lane` selects (probes or other traffic). The writer is not woken until the
-    /// next [`Outbox::flush`].
-    pub(crate) fn push(&self, lane: Lane, message: Packet) -> Pushed {
+    /// Appends a message to its lane. The writer is not woken until the next [`Outbox::flush`].
+    pub(crate) fn push(&self, now: Time, lane: Lane, message: Packet) -> Pushed {
         let mut state = self.state();
         if state.is_closing {
             Pushed::Dropped
         } else {
-            state.queue.enqueue(lane, message)
+            state.queue.enqueue(now, lane, message)
         }
     }
 
     /// Appends a shortcut's message. Does not wake the writer.
     pub(crate) fn offer(&self, now: Time, message: Packet) -> Offered {
         let mut state = self.state();
-        if state.is_closing || !state.queue.offer(message) {
+        if state.is_closing || !state.queue.offer(now, message) {
             return Offered::Refused;
         }
 
@@ -92,11 +96,6 @@ impl Outbox {
         *count += 1;
         let is_due = *count >= FLUSH_COUNT || now.since(*since) >= FLUSH_DELAY;
         if is_due { Offered::Due } else { Offered::Queued }
-    }
-
-    /// Turns the splitting of large messages into parts on or off: see [`SendQueue::allow_parts`].
-    pub(super) fn allow_parts(&self, version: Option<u16>) {
-        self.state().queue.allow_parts(version);
     }
 
     /// Wakes the writer if it waits.
@@ -156,11 +155,16 @@ impl Outbox {
         self.flush();
     }
 
-    /// Moves messages that total about `room` bytes to `into`, failure-detection probes first. Returns `Pending` while
-    /// there is nothing to do.
-    pub(crate) fn poll_take(&self, cx: &mut Context<'_>, room: usize, into: &mut Vec<Packet>) -> Poll<WriterAction> {
+    /// Moves the next messages to `into`, as [`SendQueue::dequeue`] does. Returns `Pending` while there is nothing to do.
+    pub(crate) fn poll_take(
+        &self,
+        cx: &mut Context<'_>,
+        now: Time,
+        room: usize,
+        into: &mut Vec<Packet>,
+    ) -> Poll<WriterAction> {
         let mut state = self.state();
-        let drained = state.queue.dequeue(room, into);
+        let drained = state.queue.dequeue(now, room, into);
         state.offered = None;
 
         if !into.is_empty() || (drained && !state.is_closing) {
@@ -193,33 +197,35 @@ impl Wake for Outbox {
 
 #[cfg(test)]
 mod tests {
+    use process_hub_core::wire::PROTOCOL;
+
     use super::*;
 
     fn take(outbox: &Outbox) -> (usize, Poll<WriterAction>) {
         let mut taken = Vec::new();
-        let work = outbox.poll_take(&mut Context::from_waker(Waker::noop()), 1_024, &mut taken);
+        let work = outbox.poll_take(&mut Context::from_waker(Waker::noop()), Time::ZERO, 1_024, &mut taken);
         (taken.len(), work)
     }
 
     #[test]
     fn writer_sees_the_end_of_congestion() {
-        let outbox = Outbox::new(1_024);
-        while outbox.push(Lane::Bulk, Packet::KEEPALIVE) == Pushed::Queued {}
+        let outbox = Outbox::new(1_024, PROTOCOL);
+        while outbox.push(Time::ZERO, Lane::Mail, Packet::KEEPALIVE) == Pushed::Queued {}
         assert_eq!(take(&outbox).1, Poll::Ready(WriterAction::Write { drained: true }));
         assert_eq!(take(&outbox), (0, Poll::Pending));
     }
 
     #[test]
     fn closing_writes_the_queue_and_aborting_does_not() {
-        let outbox = Outbox::new(4_096);
-        outbox.push(Lane::Bulk, Packet::KEEPALIVE);
+        let outbox = Outbox::new(4_096, PROTOCOL);
+        outbox.push(Time::ZERO, Lane::Mail, Packet::KEEPALIVE);
         outbox.close();
-        assert_eq!(outbox.push(Lane::Bulk, Packet::KEEPALIVE), Pushed::Dropped);
+        assert_eq!(outbox.push(Time::ZERO, Lane::Mail, Packet::KEEPALIVE), Pushed::Dropped);
         assert_eq!(take(&outbox), (1, Poll::Ready(WriterAction::Write { drained: false })));
         assert_eq!(take(&outbox), (0, Poll::Ready(WriterAction::Close)));
 
-        let outbox = Outbox::new(4_096);
-        outbox.push(Lane::Bulk, Packet::KEEPALIVE);
+        let outbox = Outbox::new(4_096, PROTOCOL);
+        outbox.push(Time::ZERO, Lane::Mail, Packet::KEEPALIVE);
         outbox.abort();
         assert_eq!(take(&outbox), (0, Poll::Ready(WriterAction::Close)));
     }

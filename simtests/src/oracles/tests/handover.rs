@@ -249,10 +249,10 @@ fn last_staying_node_ends_only_copy() {
 #[test]
 fn offers_that_never_take_the_relay_fire() {
     use process_hub_core::driver::{Lane, Packet, StateUse};
-    use process_hub_core::internals::{HandoverStep, HubMessage, Message};
+    use process_hub_core::internals::{HandoverStep, HubMessage, Message, WireOffer};
 
-    let send = |message| Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) };
-    let step = HandoverStep::Offer { len: 1, checksum: 1, why: StateUse::Handover };
+    let send = |message| Effect::Send { to: member(1), lane: Lane::Mail, message: Packet(message) };
+    let step = HandoverStep::Offer(WireOffer::plain(1, 1, StateUse::Handover, 1));
     let offer = HubMessage::Handover { id: child(), source: 1, to: 1, attempt: 1, step };
 
     // The relay works before so many of the offers.

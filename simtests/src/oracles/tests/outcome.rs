@@ -71,7 +71,7 @@ fn quiet_chatter_after_convergence() {
     let mut bench = one_child();
     bench.converged(&good());
     for _ in 0..500 {
-        bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet::KEEPALIVE });
+        bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Mail, message: Packet::KEEPALIVE });
     }
 
     bench.wait(SECOND);
@@ -108,7 +108,7 @@ fn twice_batch_resent_without_faults() {
             0,
             &Effect::Send {
                 to: member(1),
-                lane: Lane::Bulk,
+                lane: Lane::Mail,
                 message: Packet(Message::Hub { hub: hub_id(), body }),
             },
         );

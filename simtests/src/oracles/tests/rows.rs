@@ -43,12 +43,15 @@ fn ownrows_node_reports_nonexistent_instance() {
             token: 1,
             role: Role::Active,
             state: RowState::Running,
+            rank: None,
+            is_deposit: false,
+            is_restart: false,
         };
 
         let batch = Arc::new(Batch { rows: vec![row], snapshot: Snapshot::Part, ..Batch::default() });
         let body = HubMessage::Batch { epoch: 1, number: 0, batch };
         let message = Message::Hub { hub: hub_id(), body };
-        Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) }
+        Effect::Send { to: member(1), lane: Lane::Mail, message: Packet(message) }
     };
 
     bench.effect(0, &report(1));

@@ -1,13 +1,13 @@
 //! Traces of one call from host 0 to host 1.
 
 use process_hub_core::driver::{CallKey, ExitReason};
-use process_hub_core::internals::CallReport;
+use process_hub_core::internals::{CallReport, WireCall};
 use process_hub_core::request::{CallError, Target};
 
 use super::*;
 
 fn call(number: u64) -> HubMessage {
-    HubMessage::Call { number, id: child_id(1), sequence: 1, reply: true, payload: Bytes::new() }
+    HubMessage::Call(WireCall::plain(number, child_id(1), 1, Bytes::new()))
 }
 
 /// The call has reached its instance under number 1.

@@ -1,7 +1,7 @@
 //! Traces in which the wrong one of two values wins.
 
 use process_hub_core::driver::Reply;
-use process_hub_core::internals::{Assignment, Hello, WireAssign, WireTerms};
+use process_hub_core::internals::{Assignment, Hello, WireAssign, WireAttached, WireTerms};
 use process_hub_core::request::{StartOptions, StartOutcome, StartResult, Status};
 
 use super::*;
@@ -17,7 +17,7 @@ fn listing(entries: Vec<WireEntry>, pins: Vec<WireAssign>) -> HubMessage {
         origins,
         dots: Vec::new(),
         entries,
-        assigns: pins.into(),
+        assigns: WireAttached { pins, metadata: Vec::new() },
     }
 }
 
@@ -67,7 +67,7 @@ fn pins_and_generations_never_fall() {
         let pin = WireAssign { id: child_id(1), dot: WireDot { origin: 0, counter: 1 }, assignment };
         trace.send(0, 1, listing(Vec::new(), vec![pin]));
 
-        let terms = WireTerms { generation: Some(version), ..WireTerms::default() };
+        let terms = WireTerms { generation: version, ..WireTerms::default() };
         let hello = Hello {
             config: 0,
             terms,

@@ -102,7 +102,7 @@ fn order_outlasts_a_restart() {
             .into_iter()
             .filter(|it| it.0 == "partition")
             .collect();
-        trace.send(0, 1, hello(WireTerms { generation: Some(1), shared, overridden, ..WireTerms::default() }));
+        trace.send(0, 1, hello(WireTerms { generation: 1, shared, overridden, ..WireTerms::default() }));
 
         if withdraws {
             trace.request(0, steer(Steer::Unset { name: "partition".into() }));

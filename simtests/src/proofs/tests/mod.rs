@@ -332,9 +332,7 @@ fn hello(terms: WireTerms) -> HubMessage {
 
 #[test]
 fn settings_yield_by_generation_then_reach_then_votes() {
-    let ranked = |(generation, reach, votes)| {
-        hello(WireTerms { generation: Some(generation), reach, votes, ..WireTerms::default() })
-    };
+    let ranked = |(generation, reach, votes)| hello(WireTerms { generation, reach, votes, ..WireTerms::default() });
     for (theirs, fires) in
         [((0, 9, 9), false), ((1, 1, 9), false), ((2, 0, 0), true), ((1, 3, 0), true), ((1, 2, 3), true)]
     {
@@ -349,7 +347,7 @@ fn settings_yield_by_generation_then_reach_then_votes() {
 
 #[test]
 fn relayed_settings_count_only_if_the_relay_is_a_member() {
-    let ranked = |generation| hello(WireTerms { generation: Some(generation), ..WireTerms::default() });
+    let ranked = |generation| hello(WireTerms { generation, ..WireTerms::default() });
     for (view, fires) in [(&[0, 1, 2][..], true), (&[0, 1], false)] {
         let mut trace = Trace::new();
         trace.view(0, view);
@@ -437,7 +435,7 @@ fn reset_names_the_ready_members() {
 #[test]
 fn promotion_waits_for_all_marks_of_the_epoch() {
     let marking = |view, number| {
-        let batch = Batch { installed: Some(Mark { view, number, ballot: 0 }), ..Batch::default() };
+        let batch = Batch { installed: Some(Mark { view, roster: 0, number, ballot: 0 }), ..Batch::default() };
         HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) }
     };
     for (view, epoch, fires) in [(7, 2, false), (7, 1, true), (6, 2, true)] {

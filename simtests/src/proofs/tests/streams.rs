@@ -17,7 +17,10 @@ fn ack(number: u64) -> HubMessage {
 }
 
 fn mark(number: u64) -> Batch {
-    Batch { installed: Some(Mark { view: VIEW, number, ballot: 0 }), ..Batch::default() }
+    Batch {
+        installed: Some(Mark { view: VIEW, roster: 0, number, ballot: 0 }),
+        ..Batch::default()
+    }
 }
 
 fn grant(number: u64, to: HostId, act: Option<Act>) -> HubMessage {

@@ -64,7 +64,7 @@ impl Detours {
     pub(crate) fn delay_or_duplicate(&mut self, cx: &mut Context<'_>, (from, to): Route, letter: &InFlight) -> bool {
         let Message::Relayed { origin, body, .. } = &letter.message else { return false };
         cx.count("relayed_frame");
-        if matches!(body, HubMessage::Call { .. } | HubMessage::CallWithTerms { .. } | HubMessage::Mail { .. }) {
+        if matches!(body, HubMessage::Call(_) | HubMessage::Mail { .. }) {
             self.calls.insert((to, origin.clone()), (from, letter.clone()));
         }
 

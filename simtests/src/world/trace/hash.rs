@@ -268,7 +268,7 @@ enums! {
         16 HubClosed { hub }, 17 Persist { number, state }, 30 AwaitRoom { hub, sequence, is_half },
         31 Dropped { hub, id, count }, 32 BeginServing { hub, id, sequence, token },
     }
-    Lane { 0 Probe, 1 Bulk, }
+    Lane { 0 Probe, 1 Hub, 2 State, 3 Mail, }
     Role { 0 Active, 1 Passive, }
     StopReason { 0 Stopped, 1 Moved, 2 Superseded, 3 RolledBack, 4 Locked, 5 Leaving, 6 NotNeeded, }
     StateUse { 0 Handover, 1 Merge { token }, }
@@ -325,7 +325,7 @@ enums! {
         18 BadSetting(error), 19 Hindered(hindrance), 20 NotSaved, 21 PinNeeded(id),
     }
     Hindrance {
-        0 OtherWishes(nodes), 1 MembersLost(nodes), 2 NodesAway(count), 3 OlderRelease(nodes), 4 Locked,
+        0 OtherWishes(nodes), 1 MembersLost(nodes), 2 NodesAway(count), 4 Locked,
         5 NoQuorum { members, needed }, 6 TooManyNames { names, most },
     }
     Rule { 0 Ring { hash }, 1 Mapping(nodes), 2 Balancer(nodes), 3 Assigned { nodes, by }, 4 Unassigned, 5 Other, }

@@ -2,8 +2,8 @@
 
 use super::Shortcut;
 use crate::driver::{ChildEvent, Input, LinkEvent, Packet, Request};
-use crate::id::{ChildId, HubId, NodeId, Pid};
-use crate::wire::protocol::{CallRef, HubMessage, Message};
+use crate::id::{ChildId, HubId, NodeId};
+use crate::wire::protocol::{Callee, HubMessage, Message};
 
 /// A packet's part in the calls between the two ends of its link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,17 +39,11 @@ impl Packet {
     #[must_use]
     pub fn traffic(&self) -> Traffic<'_> {
         let Message::Hub { hub, body } = &self.0 else { return Traffic::Other };
-        if let Some(CallRef { id, sequence, terms, .. }) = body.as_call() {
-            let reply = terms.is_answered();
-            return if sequence < Pid::SERVICES {
-                Traffic::ToChild { hub, id, reply }
-            } else {
-                Traffic::ToNode { hub }
-            };
-        }
-
         match body {
-            HubMessage::StartOnce { .. } | HubMessage::Mail { .. } => Traffic::ToNode { hub },
+            HubMessage::Call(call) if call.to != Callee::Service => {
+                Traffic::ToChild { hub, id: &call.id, reply: call.terms.is_answered() }
+            }
+            HubMessage::Call(_) | HubMessage::StartOnce { .. } | HubMessage::Mail { .. } => Traffic::ToNode { hub },
             HubMessage::CallReply { number, .. } => Traffic::Reply { hub, number: *number },
             _ => Traffic::Other,
         }
@@ -93,9 +87,7 @@ impl<'a> Concern<'a> {
                 };
 
                 let needs = match body {
-                    HubMessage::Call { .. }
-                    | HubMessage::TracedCall { .. }
-                    | HubMessage::CallWithTerms { .. }
+                    HubMessage::Call(_)
                     | HubMessage::Mail { .. }
                     | HubMessage::StartOnce { .. }
                     | HubMessage::CallInquiry(_) => NeededCalls::Received,

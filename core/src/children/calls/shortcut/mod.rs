@@ -35,13 +35,12 @@ use bytes::Bytes;
 pub use self::concern::{Concern, Traffic};
 use super::call::{wait_for_room, wire_trace};
 use super::callers::{CallOutcome, CallerHistory};
-use super::receipts::weight_of;
 use crate::config::limits;
 use crate::driver::{Packet, Queued, Reply, SendOptions};
 use crate::id::{Boot, ChildId, HubId, Kind, Member};
 use crate::request::{CallError, Target};
 use crate::time::Time;
-use crate::wire::protocol::{CallRef, CallTerms, Form, HubMessage, Message, Wait};
+use crate::wire::protocol::{CallTerms, Callee, Form, HubMessage, Message, Wait, WireCall};
 
 /// The longest time for which a shortcut may keep a call. It has no timer, so it takes only calls with a longer timeout.
 pub const PERIOD: Duration = Duration::from_millis(100);
@@ -136,10 +135,6 @@ pub struct Shortcut<T> {
     /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number,
     /// with the call's deadline.
     delivered: BTreeMap<(u64, u64), Option<Time>>,
-    /// Whether the shortcut has taken a packet since the last recall.
-    has_received: bool,
-    /// The bytes of the plain casts among those packets.
-    cast_bytes: usize,
 }
 
 impl<T> Shortcut<T> {
@@ -156,14 +151,7 @@ impl<T> Shortcut<T> {
             sent: BTreeMap::new(),
             caller_history: None,
             delivered: BTreeMap::new(),
-            has_received: false,
-            cast_bytes: 0,
         }
-    }
-
-    /// Whether the shortcut has taken a packet since this was last asked.
-    pub(crate) fn take_has_received(&mut self) -> bool {
-        core::mem::take(&mut self.has_received)
     }
 
     /// The hub whose calls the shortcut carries.
@@ -237,19 +225,18 @@ impl<T> Shortcut<T> {
         };
 
         let terms = CallTerms { form: if options.is_call { Form::Call } else { Form::Cast }, wait };
-        let trace = wire_trace(options.trace.as_ref());
-        let call = CallRef {
+        let call = WireCall {
             number,
-            id: to.id(),
-            sequence: copy.sequence,
+            id: to.id().clone(),
+            to: Callee::Instance(copy.sequence),
             terms,
-            timeout: options.is_call.then_some(options.timeout),
+            timeout_ms: WireCall::millis(options.timeout),
             kind: None,
-            trace: trace.as_ref(),
-            payload,
+            trace: wire_trace(options.trace.as_ref()),
+            payload: payload.clone(),
         };
 
-        if !send(self.packet(call.into_message())) {
+        if !send(self.packet(HubMessage::Call(call))) {
             return Err(caller);
         }
 
@@ -294,7 +281,9 @@ impl<T> Shortcut<T> {
             },
             _ => return None,
         };
-        let CallRef { number, id, sequence, terms, kind, .. } = call;
+        let &WireCall { number, ref id, to: Callee::Instance(sequence), terms, ref kind, .. } = call else {
+            return None;
+        };
 
         // The core tracks such a cast, so that it never follows its child.
         if terms.form == Form::PinnedCast {
@@ -311,10 +300,9 @@ impl<T> Shortcut<T> {
         let mut message = call.queued(now, &self.peer);
         message.call.take_if(|_| needs_confirmation);
         let deadline = message.deadline;
-        let room = deliver(Incoming { id, sequence, kind, message, is_half: needs_confirmation })?;
+        let room = deliver(Incoming { id, sequence, kind: kind.as_ref(), message, is_half: needs_confirmation })?;
 
         received.record_if_new(number);
-        self.has_received = true;
         if needs_confirmation {
             let room = u32::try_from(room).unwrap_or(u32::MAX);
             let reply = Ok(Bytes::copy_from_slice(&room.to_le_bytes()));
@@ -324,8 +312,6 @@ impl<T> Shortcut<T> {
 
         if terms.is_answered() {
             self.delivered.insert((sequence, number), deadline);
-        } else {
-            self.cast_bytes = self.cast_bytes.saturating_add(weight_of(call.payload));
         }
         Some(Taken::Delivered)
     }
@@ -348,7 +334,6 @@ impl<T> Shortcut<T> {
             _ => Taken::Answered(open.remove().caller, Reply::Call(reply.clone())),
         };
 
-        self.has_received = true;
         Some(taken)
     }
 

@@ -36,7 +36,8 @@ fn call(shortcut: &mut Shortcut<char>, to: &Target, timeout: Duration) -> Option
     let call = Outgoing { to, payload: &Bytes::new(), options: &SendOptions::call(timeout) };
     let mut sent = None;
     let send = |Packet(message)| {
-        let Message::Hub { body: HubMessage::CallWithTerms { number, sequence: 7, .. }, .. } = message else {
+        let Message::Hub { body: HubMessage::Call(WireCall { number, to: Callee::Instance(7), .. }), .. } = message
+        else {
             return false;
         };
         sent = Some(number);
@@ -58,7 +59,7 @@ fn answer(shortcut: &mut Shortcut<char>, number: u64, reply: Result<Bytes, CallE
 
 /// Whether the shortcut takes the peer's call to the instance 7, whose mailbox may be full.
 fn accepts_call(shortcut: &mut Shortcut<char>, number: u64, has_room: bool) -> bool {
-    let body = HubMessage::Call { number, id: child(), sequence: 7, reply: true, payload: Bytes::new() };
+    let body = HubMessage::Call(WireCall::plain(number, child(), 7, Bytes::new()));
     let packet = shortcut.packet(body);
     shortcut.receive(Time::ZERO, &packet, |_| has_room.then_some(0)).is_some()
 }
@@ -148,7 +149,7 @@ fn only_inputs_that_need_its_calls_concern_a_shortcut() {
         (direct("n2", inquiry()), true),
         (direct("n3", inquiry()), false),
         (through(Message::Relayed { origin: member("n2"), hub: hub(), body: inquiry() }), true),
-        (through(Message::Part { offset: 0, bytes: Bytes::new(), is_last: true }), true),
+        (through(Message::Part { is_state: false, offset: 0, bytes: Bytes::new(), is_last: true }), true),
         (direct("n2", reply(10)), true),
         (direct("n2", reply(9)), false),
         (event(7, replied(6)), true),

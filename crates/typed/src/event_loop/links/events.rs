@@ -5,13 +5,13 @@ use process_hub_core::driver::{DialFailure, Input, Lane, LinkEvent, Packet};
 use process_hub_core::id::Member;
 
 use crate::event_loop::{Driver, LIVENESS_PERIOD};
-use crate::links::{Dialled, Opened, SessionEvent};
+use crate::links::{Dialled, Opened, Received, SessionEvent};
 
 impl Driver {
     pub(crate) fn handle_session_event(&mut self, now: Time, event: SessionEvent) {
         match event {
             SessionEvent::Opened(opened) => self.link_opened(now, opened),
-            SessionEvent::Messages { link, from, messages, handled, room } => {
+            SessionEvent::Messages(Received { link, from, messages, handled, room, .. }) => {
                 // Frames may still arrive from a link that was replaced or closed. Drop them.
                 for message in messages {
                     let now = self.maintain_if_due();
@@ -112,7 +112,7 @@ impl Driver {
         crate::log::info!(peer = %member, %addr, opened_by_us = dialled.is_some(), protocol = version, "link up");
 
         // The first frame confirms to the peer that this node keeps the link.
-        self.links.send(&member, Lane::Probe, Packet::KEEPALIVE);
+        self.links.send(now, &member, Lane::Probe, Packet::KEEPALIVE);
         self.handle(now, Input::Link(LinkEvent::Up { member, addr, dialled, known: known_boot }));
     }
 

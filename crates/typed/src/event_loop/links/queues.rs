@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use process_hub_core::Time;
 use process_hub_core::driver::{Lane, Packet};
 use process_hub_core::id::{Member, NodeId};
 use process_hub_core::links::{LinkId, OpenLink, Pushed, Table};
@@ -92,14 +93,14 @@ impl Links {
     }
 
     /// Queues a message for `to`; `None` when there is no such link.
-    pub(crate) fn send(&mut self, to: &Member, lane: Lane, message: Packet) -> Option<Pushed> {
+    pub(crate) fn send(&mut self, now: Time, to: &Member, lane: Lane, message: Packet) -> Option<Pushed> {
         let link = &mut self.open.to(to)?.data;
         if link.unflushed == 0 {
             self.unflushed.push(to.clone());
         }
         link.unflushed += 1;
 
-        let pushed = link.outbox.push(lane, message);
+        let pushed = link.outbox.push(now, lane, message);
         if link.unflushed.is_multiple_of(FLUSH_BATCH) {
             link.outbox.flush_inline();
         }

@@ -1,30 +1,34 @@
 //! Estimates the size of a message without encoding it.
 
-use crate::monitor::EndReason;
-use crate::wire::protocol::{
+use super::{
     Assignment, Batch, HandoverStep, Hello, HubMessage, MailRequest, Message, WireContext, WireMemory, WireMetadata,
     WireTrace,
 };
+use crate::monitor::EndReason;
 
 /// The estimated fixed overhead of a frame, in bytes.
-pub(super) const OVERHEAD: usize = 64;
+const OVERHEAD: usize = 64;
 /// The estimated overhead of an entry in a batch or listing, in bytes. It must not exceed the estimate that the core
 /// uses for its flow control.
 const ENTRY_OVERHEAD: usize = 16;
 /// The estimated overhead, in bytes, of an entry that reports the removal of an instance from the registry.
 const REMOVAL_OVERHEAD: usize = 12;
 
-/// Estimates a message's size in memory and on the wire, in bytes.
-pub(super) fn weight(message: &Message) -> usize {
-    let carried = match message {
-        Message::Swim(bytes) | Message::Part { bytes, .. } => bytes.len(),
-        Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => body_weight(body),
-        _ => 0,
-    };
-    OVERHEAD + carried
+impl Message {
+    /// Estimates this message's size in memory and on the wire, in bytes.
+    pub(crate) fn weight(&self) -> usize {
+        let carried = match self {
+            Message::Swim(bytes) | Message::Part { bytes, .. } => bytes.len(),
+            Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => {
+                body_weight(body)
+            }
+            _ => 0,
+        };
+        OVERHEAD + carried
+    }
 }
 
-pub(crate) fn body_weight(body: &HubMessage) -> usize {
+fn body_weight(body: &HubMessage) -> usize {
     match body {
         HubMessage::Batch { batch, .. } => batch_weight(batch),
         HubMessage::Rumor { told: bitmap, batch, .. } => bitmap.len() + batch_weight(batch),
@@ -35,9 +39,8 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         }
         HubMessage::Digests { context, buckets, .. } => context_weight(context) + buckets.len() * 8,
         HubMessage::Same { context, .. } | HubMessage::PullRange { context, .. } => context_weight(context),
-        HubMessage::Call { payload, .. } | HubMessage::Datagram { payload } => payload.len(),
-        HubMessage::TracedCall { payload, trace, .. } => payload.len() + trace_weight(trace),
-        HubMessage::CallWithTerms { payload, trace, .. } => payload.len() + trace.as_deref().map_or(0, trace_weight),
+        HubMessage::Call(call) => call.payload.len() + call.trace.as_deref().map_or(0, trace_weight),
+        HubMessage::Datagram { payload } => payload.len(),
         HubMessage::Mail {
             request: MailRequest::Parcel { casts, .. } | MailRequest::Bundle { casts, .. }, ..
         } => casts
@@ -51,12 +54,8 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::CallReport(report) => (report.missed.len() + report.answered.len() + report.unknown.len()) * 8,
         HubMessage::Handover { step: HandoverStep::Chunk { bytes, .. }, .. } => bytes.len(),
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
-        HubMessage::Handover {
-            step: HandoverStep::OfferWithId { includes, .. } | HandoverStep::OfferWhole { includes, .. },
-            ..
-        } => includes.len() * 8,
-        HubMessage::Handover { step: HandoverStep::OfferWithPast { includes, past, .. }, .. } => {
-            includes.len() * 8 + past.absent.len() * ENTRY_OVERHEAD
+        HubMessage::Handover { step: HandoverStep::Offer(offer), .. } => {
+            offer.includes.len() * 8 + offer.past.as_ref().map_or(0, |past| past.absent.len() * ENTRY_OVERHEAD)
         }
         HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
         HubMessage::Leavers { members, .. } => members.len() * ENTRY_OVERHEAD,
