@@ -6,7 +6,6 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, Member, RequestId};
 use process_hub_core::internals::{HubMessage, Snapshot};
 use process_hub_core::request::{StartOutcome, StopOutcome};
-use process_hub_core::status::Phase;
 
 use super::record::{Process, batch_of};
 use super::{CheckContext, Event};
@@ -69,7 +68,7 @@ impl Checks {
             }
             Event::Effect(Effect::Reply { id, reply }) => own.replied(at, *id, reply),
             // GOODBYE: a leave ends in time only once all members have received a goodbye after the last instance
-            // ended. A rumor does not count, since it overtakes the messages on the link.
+            // ended. The goodbye is an inquiry, since that overtakes no message on the link.
             Event::StepEnded if own.has_left && !own.has_closed && !at.truth.hosts[at.node.host].locked => {
                 let all_know = at
                     .node
@@ -85,16 +84,17 @@ impl Checks {
         }
     }
 
-    /// Notes at its author that a batch has arrived.
+    /// Notes at its author that a batch or a goodbye has arrived.
     fn deliver(&mut self, at: &CheckContext<'_>, from: &Member, body: &HubMessage) {
-        let Some((batch, origin)) = batch_of(body) else { return };
-        let Some(author) = at.record.node(origin.unwrap_or(from)).and_then(|it| self.nodes.get_mut(it.id)) else {
-            return;
-        };
-        author
-            .goodbye_receivers
-            .extend((batch.phase == Some(Phase::Leaving) && origin.is_none()).then_some(at.node.id));
+        let (batch, origin) = batch_of(body).unzip();
+        let author = origin.flatten().unwrap_or(from);
+        let Some(author) = at.record.node(author).and_then(|it| self.nodes.get_mut(it.id)) else { return };
 
+        if matches!(body, HubMessage::CallInquiry(_)) {
+            author.goodbye_receivers.insert(at.node.id);
+        }
+
+        let Some(batch) = batch else { return };
         for OpenRequest { is_stop, received } in author.open.values_mut() {
             let mut note =
                 |id: Option<&ChildId>| _ = received.entry((at.node.id, id.cloned())).or_insert(at.record.tick);
