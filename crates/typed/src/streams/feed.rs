@@ -79,6 +79,10 @@ impl Feed {
         self.follower.cursor()
     }
 
+    pub(super) fn source(&self) -> Option<&Pid> {
+        self.follower.source()
+    }
+
     /// The feed's cursor, if it reads the child's current instance. Two feeds that agree in it are interchangeable.
     pub(super) fn settled_cursor(&self) -> Option<&Cursor> {
         self.cursor().filter(|_| self.follower.is_settled())

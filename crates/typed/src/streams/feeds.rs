@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use process_hub_core::__private::PUSHES_SINCE;
 use process_hub_core::Time;
 use process_hub_core::id::{ChildId, NodeId, Pid};
 
@@ -112,7 +111,7 @@ fn open(
 pub(super) fn pushes(hub: &Hub, node: &NodeId) -> bool {
     let own = &hub.member().node;
     let protocols = hub.0.view.protocols();
-    let has_sessions = |node| protocols.get(node).is_some_and(|protocol| *protocol >= PUSHES_SINCE);
+    let has_sessions = |node| protocols.contains_key(node);
     node == own || has_sessions(own) && has_sessions(node)
 }
 
@@ -169,6 +168,12 @@ impl Feeds {
             None if topic.is_none() && shared.view.declared(child).is_some() => Input::Awaited,
             pid => Input::Located(pid),
         };
+        let source = self.open.get(&port).and_then(|open| open.feed.source());
+        let has_ended = topic.is_none() && source.is_some_and(|pid| !shared.view.pids(child).contains(pid));
+
+        if has_ended {
+            self.step(now, port, FeedInput::Follower(Input::SourceEnded));
+        }
         self.step(now, port, FeedInput::Follower(input));
     }
 

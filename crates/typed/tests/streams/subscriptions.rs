@@ -171,3 +171,16 @@ async fn events_that_do_not_fit_are_refused_or_become_gaps() {
     radios[0].call(Order::Play(1, 1)).await.unwrap();
     assert_eq!((drain(&mut texts).await, drain(&mut numbers).await), (vec![1], vec![0]));
 }
+
+/// The removal of the radio's row overtakes its events, for which the link needs six seconds.
+#[tokio::test(start_paused = true)]
+async fn the_last_events_arrive_over_a_slow_link() {
+    let network = slow();
+    let (_nodes, radios) = three(&network).await;
+    let mut subscription = radios[1].subscribe().await.unwrap();
+
+    network.throttle(100_000);
+    radios[0].call(Order::Play(12, 50_000)).await.unwrap();
+    radios[0].call(Order::SignOff).await.unwrap();
+    assert_eq!(drain(&mut subscription).await, Vec::from_iter((1..=15).chain([0])));
+}

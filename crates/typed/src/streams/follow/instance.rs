@@ -13,7 +13,8 @@ use crate::streams::wire::{Batch, Position, Topic};
 /// How long a follower waits for the last events of an instance that has left the registry. It then waits equally long
 /// for a successor instance.
 const LINGER: Duration = Duration::from_secs(1);
-/// How long a follower waits for the next instance of a child that is still declared, as during a cold move.
+/// How long a follower waits for the next instance of a child that is still declared, as during a cold move. It waits
+/// as long for the last events that an open session owes it.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for a follower that has all events of the last instance. It is longer than a state waits by default.
 const WAITING_STATE_TIMEOUT: Duration = Duration::from_secs(900);
@@ -62,6 +63,10 @@ struct Source {
     /// When to go on to another instance; `None` while the registry shows this one.
     leave_at: Option<Time>,
     has_answered: bool,
+    /// Whether the session that brought the last answer is still open, and so will bring the last events too.
+    is_in_session: bool,
+    /// Until when those events are awaited, once the instance has ended.
+    owes_until: Option<Time>,
     /// The unanswered fetches that have named no position in this instance's events. The answer to a repeated one
     /// skips to the latest event.
     open_beginnings: u32,
@@ -79,10 +84,24 @@ impl Source {
             fetch_at: Time::ZERO,
             leave_at: None,
             has_answered: false,
+            is_in_session: false,
+            owes_until: None,
             open_beginnings: 0,
             is_exhausted: false,
             successor: None,
         }
+    }
+
+    /// Postpones `deadline` while the last events are under way.
+    fn after_last_events(&self, deadline: Time) -> Time {
+        match self.owes_until {
+            Some(until) if self.is_in_session && !self.is_exhausted => deadline.max(until),
+            _ => deadline,
+        }
+    }
+
+    fn leave_deadline(&self) -> Option<Time> {
+        self.leave_at.map(|at| self.after_last_events(at))
     }
 }
 
@@ -110,6 +129,10 @@ impl InstanceFollower {
     /// Every call without an instance counts as an absence, even if the last one was reported: an instance may have
     /// started and ended between two reads of the registry.
     fn locate(&mut self, now: Time, pid: Option<Pid>, is_awaited: bool) {
+        if let Some(source) = self.source.as_mut().filter(|source| pid.as_ref() == Some(&source.pid)) {
+            source.owes_until = None;
+        }
+
         // In a cold move, the source learns of its successor late. That successor may have come and gone unseen.
         if let Some(source) = &mut self.source
             && pid.is_none()
@@ -165,6 +188,7 @@ impl InstanceFollower {
         }
 
         source.has_answered = true;
+        source.is_in_session = true;
         if batch.is_last {
             source.is_exhausted = true;
             source.successor = batch.successor.take().map(|pid| *pid);
@@ -195,7 +219,7 @@ impl InstanceFollower {
         source.leave_at = (!is_registered).then_some(source.leave_at.unwrap_or(now + LINGER));
         self.skipped_pid.take_if(|pid| is_registered || *pid == source.pid);
         source
-            .leave_at
+            .leave_deadline()
             .is_some_and(|at| at <= now || source.is_exhausted || self.cursor.is_none())
     }
 
@@ -217,7 +241,8 @@ impl InstanceFollower {
             None => LINGER,
         };
 
-        self.absent_since.map(|since| since + wait)
+        let at = self.absent_since? + wait;
+        Some(self.source.as_ref().map_or(at, |source| source.after_last_events(at)))
     }
 }
 
@@ -232,9 +257,15 @@ impl Follower for InstanceFollower {
                     self.source = Some(source);
                 }
             }
+            Input::SourceEnded => {
+                if let Some(source) = &mut self.source {
+                    source.owes_until.get_or_insert(now + SUCCESSOR_TIMEOUT);
+                }
+            }
             Input::Refetch => {
                 if let Some(source) = &mut self.source {
                     source.fetch_at = now;
+                    source.is_in_session = false;
                 }
             }
             Input::Hurry if self.beginning == Beginning::Patient => self.beginning = Beginning::Hurried,
@@ -266,7 +297,7 @@ impl Follower for InstanceFollower {
 
     fn deadline(&self) -> Option<Time> {
         let Some(source) = &self.source else { return self.absent_at() };
-        [self.next_pid().and(source.leave_at), self.absent_at()]
+        [self.next_pid().and(source.leave_deadline()), self.absent_at()]
             .into_iter()
             .flatten()
             .min()

@@ -28,6 +28,8 @@ pub(super) enum Input {
     Located(Option<Pid>),
     /// In place of `Located(None)` for an ordinary child that is still declared.
     Awaited,
+    /// The registry no longer lists the follower's source. That news may have overtaken the source's last events.
+    SourceEnded,
     Batch(Batch),
     /// The result of [`Output::Check`]; `None` if the store has failed.
     Checked(Option<Position>),
