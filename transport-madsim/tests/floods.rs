@@ -1,10 +1,11 @@
-//! Casts of `cast_or_drop` fill a slow link, so that the members' marks and other updates wait behind the casts.
+//! Casts of `cast_or_drop` fill a slow link, which the hub's own messages and the states of children share with them.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use process_hub::__private::leaving::leave_without_signals;
 use process_hub::prelude::*;
 use process_hub::{NodeHandle, OpenHubError};
 use process_hub_madsim::{Cluster, Faults, Simulation};
@@ -25,9 +26,21 @@ impl Child for Sink {
         Ok(Self::default())
     }
 
-    async fn handle(&mut self, _: String, _: &mut Context<Self>) -> usize {
+    async fn handle(&mut self, message: String, ctx: &mut Context<Self>) -> usize {
+        if message == "stop" {
+            ctx.stop();
+        }
         self.0 += 1;
         self.0
+    }
+
+    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
+        State::of(&self.0).map(Some)
+    }
+
+    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
+        self.0 = state.read()?;
+        Ok(())
     }
 }
 
@@ -39,9 +52,9 @@ async fn open_hubs(node: NodeHandle) -> Result<(), OpenHubError> {
 }
 
 async fn await_hubs(cluster: &Cluster) {
-    let is_whole = |hub: &&Hub| hub.readiness().is_ok() && hub.members().len() == 2;
+    let is_whole = |hub: &&Hub| hub.readiness().is_ok() && hub.members().len() == cluster.size();
     let is_ready = |machine| cluster.node(machine).hubs().iter().filter(is_whole).count() == HUBS.len();
-    cluster.until("all hubs are whole", || is_ready(0) && is_ready(1)).await;
+    cluster.until("all hubs are whole", || (0..cluster.size()).all(is_ready)).await;
 }
 
 #[test]
@@ -86,7 +99,6 @@ fn a_flood_of_casts_makes_no_child_run_twice() {
     }
 }
 
-/// The starter's reply overtakes the casts, but its updates of the registry do not.
 #[test]
 fn a_started_child_can_be_called_behind_a_flood() {
     let simulation = Simulation::service(open_hubs).nodes(2).faults(Faults::none()).seeds(0..1);
@@ -113,5 +125,94 @@ fn a_started_child_can_be_called_behind_a_flood() {
             assert_eq!(child.call(String::new()).await, Ok(1));
         };
         join_all((0..8).map(start_and_call)).await;
+    });
+}
+
+/// Node 1 floods its link to node 2. That link needs 24 s for the casts, and a leave may take 15 s.
+async fn leave_behind_a_flood(cluster: &Cluster, leavers: &[usize]) {
+    await_hubs(cluster).await;
+    let hub_of = |machine| cluster.hub_named(machine, HUBS[0]);
+
+    let mut sinks = Vec::new();
+    for number in 0..40 {
+        let sink = hub_of(1).get_or_start::<Sink>(format!("c{number}"), ()).await.unwrap();
+        assert_eq!(sink.call(String::new()).await, Ok(1));
+        sinks.push(sink);
+    }
+    let receiver = cluster.node(2).member().node.clone();
+    let flooded = sinks.iter().position(|sink| sink.pid().unwrap().node == receiver).unwrap();
+
+    cluster.throttle(250_000);
+    for _ in 0..60 {
+        sinks[flooded].cast_or_drop(" ".repeat(100_000)).await.unwrap();
+    }
+
+    let leave = async |machine: &usize| leave_without_signals(&cluster.node(*machine), Duration::from_secs(15)).await;
+    assert_eq!(join_all(leavers.iter().map(leave)).await, vec![Ok(()); leavers.len()]);
+
+    let stayer = (0..cluster.size()).find(|machine| !leavers.contains(machine)).unwrap();
+    for number in (0..40).filter(|number| *number != flooded) {
+        let sink = hub_of(stayer).child_ref::<Sink>(format!("c{number}")).unwrap();
+        assert_eq!(sink.call(String::new()).await, Ok(2), "c{number}, when {leavers:?} leave");
+    }
+}
+
+#[test]
+fn a_leave_keeps_all_states_behind_a_flood() {
+    for leavers in [&[3][..], &[1], &[2], &[0, 3], &[1, 2]] {
+        let simulation = Simulation::service(open_hubs).nodes(4).faults(Faults::none()).seeds(0..1);
+        simulation.run(move |cluster| async move { leave_behind_a_flood(&cluster, leavers).await });
+    }
+}
+
+/// The leaver's goodbye stays behind its casts, although its own children have moved long before.
+#[test]
+fn a_leaver_delivers_its_queued_casts() {
+    let simulation = Simulation::service(open_hubs).nodes(2).faults(Faults::none()).seeds(0..1);
+    simulation.run(move |cluster| async move {
+        await_hubs(&cluster).await;
+        let [leaver, stayer] = [0, 1].map(|machine| cluster.hub_named(machine, HUBS[0]));
+
+        let start = async |number| leaver.get_or_start::<Sink>(format!("c{number}"), ()).await.unwrap();
+        let sinks = join_all((0..8).map(start)).await;
+        let is_remote = |sink: &&ChildRef<Sink>| sink.pid().unwrap().node == stayer.member().node;
+        let sink = sinks.iter().find(is_remote).unwrap();
+
+        cluster.throttle(250_000);
+        for _ in 0..100 {
+            sink.cast_or_drop(" ".repeat(20_000)).await.unwrap();
+        }
+        assert_eq!(leave_without_signals(&cluster.node(0), Duration::from_secs(15)).await, Ok(()));
+        cluster.kill(0);
+
+        let sink = stayer.child_ref::<Sink>(sink.id().as_str()).unwrap();
+        assert_eq!(sink.call(String::new()).await, Ok(101));
+    });
+}
+
+/// The call stays open when its instance leaves the registry, and is not repeated to the restarted one.
+#[test]
+fn a_last_reply_counts_although_the_removal_of_its_row_overtakes_it() {
+    let simulation = Simulation::service(open_hubs).nodes(2).faults(Faults::none()).seeds(0..1);
+    simulation.run(move |cluster| async move {
+        await_hubs(&cluster).await;
+        let [near, far] = [0, 1].map(|machine| cluster.hub_named(machine, HUBS[0]));
+
+        let start = async |number| near.get_or_start::<Sink>(format!("c{number}"), ()).await.unwrap();
+        let sinks = join_all((0..8).map(start)).await;
+        let sink_on = |hub: &Hub| sinks.iter().find(|sink| sink.pid().unwrap().node == hub.member().node);
+        let called = sink_on(&far).unwrap().clone().with_timeout(Duration::from_secs(20));
+        let flooded = far.child_ref::<Sink>(sink_on(&near).unwrap().id().as_str()).unwrap();
+        assert_eq!(called.call(String::new()).await, Ok(1));
+
+        cluster.throttle(250_000);
+        for _ in 0..1_000 {
+            flooded.cast_or_drop(" ".repeat(2_000)).await.unwrap();
+        }
+
+        let pid = called.pid();
+        assert_eq!(called.call("stop".to_owned()).await, Ok(2));
+        assert_ne!(called.pid(), pid);
+        assert_eq!(called.call(String::new()).await, Ok(1));
     });
 }

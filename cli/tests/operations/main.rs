@@ -12,6 +12,8 @@ mod support;
 #[cfg(target_os = "linux")]
 mod alerts;
 mod api_limits;
+#[cfg(target_os = "linux")]
+mod backlogs;
 mod balancers;
 mod doctor;
 #[cfg(feature = "linearizability-tests")]

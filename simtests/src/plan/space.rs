@@ -179,7 +179,7 @@ space! {
         Lease          40%     1 to 8     Remembered "A node is cut off, and stalls as its lease expires."
         Lag            40%     1 to 4     Remembered "Links slow down until a frame takes a timeout, and are then cut."
         Uneven         40%     1 to 4     Remembered "Each direction of each link gets its own delay."
-        Congest        40%     1 to 4     Remembered "A send queue overflows."
+        Congest        40%     1 to 4     Remembered "Mail overflows a send queue, and drains slowly."
         LookUps        30%     1 to 4     Remembered "A node restarts without its name server."
         Skew           40%     1 to 4     Remembered "A node restarts with other settings."
         Types          30%     1 to 4     Remembered "A node restarts, and cannot read some children's arguments."

@@ -1,5 +1,6 @@
 //! Children that move, and their states.
 
+mod backlogs;
 mod budget;
 mod full_mailboxes;
 mod heals;

@@ -195,6 +195,22 @@ impl Namespaces {
         thread::sleep(span);
     }
 
+    /// Limits the link between two nodes to `rate`, such as `2mbit`, in both directions. Their other links stay fast.
+    #[allow(dead_code, reason = "only the slower test programs use it")]
+    pub(crate) fn throttle(&self, left: &str, right: &str, rate: &str) {
+        for (from, to) in [(left, right), (right, left)] {
+            let cable = cable(to, "nodes");
+            let source = host(0, self.at(from));
+            let lines = format!(
+                "qdisc add dev {cable} root handle 1: htb\n\
+                 class add dev {cable} parent 1: classid 1:1 htb rate {rate}\n\
+                 qdisc add dev {cable} parent 1:1 bfifo limit 128k\n\
+                 filter add dev {cable} parent 1: protocol ip u32 match ip src {source}/32 flowid 1:1\n"
+            );
+            self.middle.within(|| run("tc", &["-batch", "-"], &lines)).unwrap();
+        }
+    }
+
     /// Lets the nodes reach a server on the current thread's loopback, and returns its address for them.
     #[allow(dead_code, reason = "only the slower test programs use it")]
     pub(crate) fn expose(&self, server: String) -> String {

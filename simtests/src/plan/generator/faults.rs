@@ -69,7 +69,7 @@ impl Generator {
                 self.at(until, Act::SlowNode { host, service: 0 });
             }
             Feature::Disconnect => self.at(now, Act::Disconnect { from: host, to: peer }),
-            Feature::Congest => self.at(now, Act::Congest { from: host, to: peer, span: span.min(3 * SECOND) }),
+            Feature::Congest => self.at(now, Act::Congest { from: host, to: peer, span }),
             Feature::Isolate => self.isolate(now, host, until),
             Feature::Partition => {
                 let sides = self.draw_sides();

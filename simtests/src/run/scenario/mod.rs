@@ -238,6 +238,11 @@ impl Cluster {
         self.world.pause(self.host(node), until);
     }
 
+    /// Fills the link from one node to another with mail that takes about `span` to pass.
+    pub fn congest(&mut self, from: &str, to: &str, span: Duration) {
+        self.world.congest(self.host(from), self.host(to), micros(span));
+    }
+
     /// Cuts the link between two nodes in both directions. Its frames are held back, not dropped.
     pub fn cut(&mut self, one: &str, other: &str) {
         self.cut_one_way(one, other);
