@@ -170,6 +170,8 @@ impl<C: Child> ChildRef<C> {
     where
         C: crate::Presence,
     {
+        use process_hub_core::request::CallError as Refusal;
+
         /// How often a waiting subscriber checks that its idle child has not been removed meanwhile.
         const RESTART_PERIOD: Duration = Duration::from_millis(500);
 
@@ -182,7 +184,12 @@ impl<C: Child> ChildRef<C> {
         let spec = self.resend.as_ref().and_then(|resend| resend.spec.as_ref());
         loop {
             if let Some(spec) = spec {
-                Box::pin(super::resend::restart::<C>(&self.hub, spec, deadline)).await?;
+                let start = self.hub.get_or_start_spec::<C>(spec.clone(), deadline.since(runtime.now()));
+                match Box::pin(start).await {
+                    // The child may only be moving, so its start has not failed.
+                    Err(crate::GetOrStartError::Timeout(id)) => return Err(Refusal::Timeout(id).into()),
+                    started => _ = super::resend::has_restarted(started)?,
+                }
             }
 
             let left = deadline.since(runtime.now());

@@ -92,7 +92,12 @@ async fn pause(hub: &Hub, attempts: &mut Attempts, deadline: Time) -> bool {
 /// Starts a child that an attempt has not found. Returns whether the child runs.
 pub(super) async fn restart<C: Child>(hub: &Hub, spec: &ChildSpec, deadline: Time) -> Result<bool, CallError> {
     let timeout = deadline.since(hub.runtime().now());
-    match hub.get_or_start_spec::<C>(spec.clone(), timeout).await {
+    has_restarted(hub.get_or_start_spec::<C>(spec.clone(), timeout).await)
+}
+
+/// The outcome of such a start, for the sender of a message.
+pub(super) fn has_restarted<T>(started: Result<T, GetOrStartError>) -> Result<bool, CallError> {
+    match started {
         Err(GetOrStartError::Locked(hub)) => Err(Refusal::Locked(hub).into()),
         Err(GetOrStartError::OtherKind { id, found, .. }) => Err(CallError::OtherKind { id, found }),
         Err(GetOrStartError::Failed { id, reason }) => Err(CallError::StartFailed { id, reason }),

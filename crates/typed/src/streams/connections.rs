@@ -134,7 +134,7 @@ impl Connections {
         let connection = self.open.get(&id)?;
         let has_arrived = connection.released != Position::default();
         let matters = self.source == Some(epoch) && !has_arrived;
-        matters.then_some(Entry::Admission(connection.reader, Admission::Refused(reason)))
+        matters.then_some(Entry::Admission(connection.reader, Admission::Refused { epoch, reason }))
     }
 
     pub(super) fn receive(&mut self, epoch: u64, id: SubscriberId, batch: Batch) {

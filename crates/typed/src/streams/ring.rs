@@ -102,8 +102,11 @@ pub(super) enum Entry {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Admission {
     Pending,
-    /// The next instance may decide otherwise.
-    Refused(String),
+    /// By the instance with this epoch. The next instance may decide otherwise.
+    Refused {
+        epoch: u64,
+        reason: String,
+    },
     Arrived,
 }
 
@@ -322,11 +325,11 @@ impl Reader {
         Poll::Pending
     }
 
-    /// Why the child's instance has refused this subscriber, if it has.
-    pub(super) fn refusal(&self) -> Option<String> {
+    /// Why the instance with this epoch has refused this subscriber, if it has.
+    pub(super) fn refusal_by(&self, instance: u64) -> Option<String> {
         match &lock(&self.ring.state).private.get(&self.id)?.admission {
-            Admission::Refused(reason) => Some(reason.clone()),
-            Admission::Pending | Admission::Arrived => None,
+            Admission::Refused { epoch, reason } if *epoch == instance => Some(reason.clone()),
+            Admission::Refused { .. } | Admission::Pending | Admission::Arrived => None,
         }
     }
 

@@ -139,17 +139,24 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
         self.reader.connect(id, value);
     }
 
-    /// Waits until the child has listed this subscriber. At the timeout, the error has the last refusal, if any.
+    /// Waits until the child has listed this subscriber. At the timeout, the error has the refusal of the child's
+    /// present instance, if any.
     pub(crate) async fn arrival(&self, hub: &Hub, timeout: Duration) -> Result<(), CallError> {
         let reader = &self.reader;
         match Layer::of(hub).within(timeout, poll_fn(|cx| reader.poll_arrived(cx))).await {
             Some(true) => Ok(()),
             Some(false) => Err(Closed.into()),
-            None => Err(CallError::Refused(match reader.refusal() {
+            None => Err(CallError::Refused(match self.present_refusal(hub) {
                 Some(reason) => Refusal::Failed(self.child.clone(), reason.into()),
                 None => Refusal::Timeout(self.child.clone()),
             })),
         }
+    }
+
+    /// An instance that has ended refuses every subscriber, which says nothing about the child.
+    fn present_refusal(&self, hub: &Hub) -> Option<String> {
+        let pid = hub.0.view.pid(&self.child)?;
+        self.reader.refusal_by(Position::start_of(&pid).epoch)
     }
 
     /// The id under which the child knows this subscriber; `None` unless it comes from

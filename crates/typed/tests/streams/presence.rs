@@ -265,6 +265,27 @@ async fn subscribers_come_and_go_during_a_move() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_subscriber_times_out_in_a_slow_move() {
+    for config in swaps() {
+        let (nodes, rooms) = three(&slow(), config, Some(Quirk::SlowArrival)).await;
+        // This subscriber keeps the node's feed at the old instance.
+        let _ada = join(&rooms[2], "ada").await;
+        let arrive = async |room: ChildRef<Room>| {
+            sleep(Duration::from_millis(500)).await;
+            room.with_timeout(Duration::from_secs(1)).subscribe_as("bob".to_owned()).await
+        };
+
+        // Only the handle from `get_or_start` starts an idle child again.
+        let plain = nodes[2].1.child_ref::<Room>("r").unwrap();
+        let (has_moved, first, second) = tokio::join!(move_on(&nodes, "r"), arrive(plain), arrive(rooms[2].clone()));
+        assert!(has_moved);
+        for error in [first.unwrap_err(), second.unwrap_err()] {
+            assert!(matches!(error, CallError::Refused(CallRefusal::Timeout(_))), "{error}");
+        }
+    }
+}
+
 /// Observers of Orleans stay silent after their host restarts (dotnet/orleans#2977).
 #[tokio::test(start_paused = true)]
 async fn subscribers_arrive_again_at_an_instance_without_their_list() {
