@@ -1,4 +1,4 @@
-# Runs the README's two commands on the systems that the gate does not use.
+# Runs the README's commands on the systems that the gate does not use.
 name: Platforms
 
 on:
@@ -30,4 +30,4 @@ jobs:
       - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal --no-self-update
       - run: cargo run --profile demo -p cluster
       # Without the flag, the first failing test program would hide the others.
-      - run: cargo test --no-fail-fast
+      - run: cargo test-all --no-fail-fast

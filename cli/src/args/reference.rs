@@ -6,7 +6,7 @@ use super::groups;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 const GENERATED_MARKER: &str =
-    "<!-- The rest is generated: UPDATE_GOLDEN=1 cargo test --bin process-hub reference -->\n";
+    "<!-- The rest is generated: UPDATE_GOLDEN=1 cargo test-all --bin process-hub reference -->\n";
 
 fn row(arg: &Arg) -> String {
     let help = arg.get_help().unwrap_or_else(|| panic!("{arg} has no help")).to_string();

@@ -339,7 +339,7 @@ fn run(between: &str, links: impl Links) {
     start_counters(&cluster.nodes[0], "c", COUNTERS as usize);
 
     let callers = Callers::new(seed, &cluster);
-    // The shortest run is part of `cargo test`, where it must not keep the processors busy.
+    // The shortest run is part of `cargo test-all`, where it must not keep the processors busy.
     let pause = Duration::from_millis(if seconds == 0 { 50 } else { 2 });
     let faults = thread::scope(|scope| {
         for caller in 0..CALLERS {

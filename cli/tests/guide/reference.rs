@@ -14,7 +14,8 @@ use std::fs;
 
 use crate::{read, repository};
 
-const MARK: &str = "<!-- The rows are generated from the code: UPDATE_GOLDEN=1 cargo test --test guide reference -->\n";
+const MARK: &str =
+    "<!-- The rows are generated from the code: UPDATE_GOLDEN=1 cargo test-all --test guide reference -->\n";
 /// How far a name may stand below its comment, in bytes.
 const NEARBY: usize = 800;
 

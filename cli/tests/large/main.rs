@@ -1,4 +1,4 @@
-//! Process tests with large inputs, which take too long for `cargo test`. `.ci/run large` runs them.
+//! Process tests with large inputs, which take too long for `cargo test-all`. `.ci/run large` runs them.
 
 // The tests control their nodes with signals.
 #![cfg(unix)]

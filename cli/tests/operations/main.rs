@@ -1,5 +1,5 @@
 //! Tests operator actions and faults on clusters of real processes. The tests wait for real timeouts, which takes too
-//! long for `cargo test`, so `.ci/run operations` runs them.
+//! long for `cargo test-all`, so `.ci/run operations` runs them.
 
 // The tests control their nodes with signals.
 #![cfg(unix)]

@@ -1,7 +1,7 @@
 //! Follows one request across two processes as a single OpenTelemetry trace. Each process prints its spans.
 //!
-//! `cargo run --example one_trace` starts the node `back`, and prints the command that starts the node `front`. `front`
-//! sends a request to an ordinary child on `back`, which calls a durable child.
+//! `cargo run -p process-hub-durable --example one_trace` starts the node `back`, and prints the command that starts
+//! the node `front`. `front` sends a request to an ordinary child on `back`, which calls a durable child.
 //!
 //! A program needs the feature `opentelemetry` of `process-hub`, and the crates `opentelemetry_sdk`, `tracing`,
 //! `tracing-subscriber` and an exporter: here `opentelemetry-stdout`, in production `opentelemetry-otlp`.
@@ -114,7 +114,10 @@ async fn back() -> Result<(), Box<dyn Error>> {
     let till = ChildSpec::of::<Checkout>("till", ())?.requires(["back"]);
     hub.start_child(till).await?.map_err(|failure| failure.reason.to_string())?;
 
-    println!("Press Enter to end. In another terminal: cargo run --example one_trace {}", node.listens_at());
+    println!(
+        "Press Enter to end. In another terminal: cargo run -p process-hub-durable --example one_trace {}",
+        node.listens_at()
+    );
     tokio::task::spawn_blocking(|| std::io::stdin().read_line(&mut String::new())).await??;
     node.shutdown().await;
     Ok(())

@@ -68,5 +68,7 @@ fn drawn_runs_move_full_mailboxes() {
         options.seed = *seed;
         run(&options, false).faults.contains_key("full_mailbox_moved")
     });
-    assert_eq!(moves.take(5).count(), 5);
+
+    let wanted = if crate::long() { 5 } else { 1 };
+    assert_eq!(moves.take(wanted).count(), wanted);
 }

@@ -2,7 +2,7 @@
 //!
 //! The comments in `counters!` generate rows of `docs/reference/metrics.md`. A doc comment is the metric's help text. A
 //! plain `Manual:` comment adds to that text in the manual, and a `Section:` comment chooses the table for the counters
-//! that follow. After a change, run `UPDATE_GOLDEN=1 cargo test --test guide reference`.
+//! that follow. After a change, run `UPDATE_GOLDEN=1 cargo test-all --test guide reference`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -49,7 +49,7 @@ pub(super) fn process_hub() -> PathBuf {
     let program = Path::new(SHOP).with_file_name("process-hub");
     assert!(
         program.exists(),
-        "{} is missing: run `cargo build --profile test --bin process-hub`",
+        "{} is missing: run `cargo build --profile test -p process-hub-cli --bin process-hub`",
         program.display()
     );
 

@@ -1,7 +1,7 @@
 //! Reports a node's metrics to the recorder of the `metrics` crate, once a second and on request.
 //!
 //! The help texts in `describe`, and its plain `Manual:` and `Section:` comments, generate rows of
-//! `docs/reference/metrics.md`. After a change, run `UPDATE_GOLDEN=1 cargo test --test guide reference`.
+//! `docs/reference/metrics.md`. After a change, run `UPDATE_GOLDEN=1 cargo test-all --test guide reference`.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -277,7 +277,7 @@ fn describe() {
             "For how long the certificate is valid in all",
         ),
         // Section: Hubs
-        // Manual: See [readiness](../operate/running.md#is-it-ready)
+        // Manual: See [readiness](../operate/running.md#readiness-and-health-checks)
         ("process_hub_ready", Unit::Count, "1 while this node is ready in the hub, else 0"),
         ("process_hub_paused", Unit::Count, "1 while an operator has paused rebalancing, else 0"),
         ("process_hub_protocol", Unit::Count, "The protocol version that the hub uses"),
