@@ -18,14 +18,8 @@ use crate::output::escaped;
 /// Logs to standard error through a background thread, so that a stalled or closed reader cannot block or end the node.
 /// New lines are dropped while the queue (over 100,000 lines) is full. Dropping the returned guard flushes the queue.
 pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
-    let refusal = |problem: &dyn fmt::Display| {
-        Failure::usage(format!("--log {}: {problem}", args.log))
-            .hint("give off, error, warn, info, debug or trace, or a filter such as info,process_hub=debug")
-    };
-    if is_unknown_level(&args.log) {
-        return Err(refusal(&"there is no such level"));
-    }
-    let filter = EnvFilter::try_new(&args.log).map_err(|error| refusal(&error))?;
+    let filter =
+        EnvFilter::try_new(&args.log).map_err(|error| Failure::usage(format!("--log {}: {error}", args.log)))?;
 
     // Turn off the tracing spans of children's callbacks, unless `--log` names them: this program exports no traces, so
     // the spans would only slow calls down.
@@ -48,12 +42,19 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
     Ok(flushed)
 }
 
-/// Whether a filter is one word but no level. Such a word selects only the module of that name, so the log would usually
-/// stay empty.
-pub(crate) fn is_unknown_level(filter: &str) -> bool {
-    let filter = filter.trim();
-    let is_word = !filter.contains([',', '=', ':', '[']) && !filter.starts_with("process_hub");
-    is_word && filter.parse::<LevelFilter>().is_err()
+/// Checks the value of `--log`.
+pub(crate) fn parse_filter(filter: &str) -> Result<String, String> {
+    const REMEDY: &str = "give off, error, warn, info, debug or trace, or a filter such as info,process_hub=debug";
+
+    // One word that is no level selects only the module of that name, so the log would usually stay empty.
+    let word = filter.trim();
+    let is_word = !word.contains([',', '=', ':', '[']) && !word.starts_with("process_hub");
+    if is_word && word.parse::<LevelFilter>().is_err() {
+        return Err(format!("there is no such level: {REMEDY}"));
+    }
+
+    EnvFilter::try_new(filter).map_err(|error| format!("{error}: {REMEDY}"))?;
+    Ok(filter.to_owned())
 }
 
 /// Follows the convention of `NO_COLOR`, under which an empty value counts as unset.

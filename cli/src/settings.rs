@@ -18,7 +18,6 @@
 //! ```
 
 use clap::Args;
-use process_hub_core::__private::spell_out_stored;
 use process_hub_core::config::{
     ConfigError, Distribution, HubConfig, MembershipConfig, Migration, Partition, Redundancy, Synchronization,
 };
@@ -45,9 +44,6 @@ pub(crate) struct Strategies {
     /// :handover=false [default: cold]
     #[arg(long, value_name = "STRATEGY")]
     migration: Option<Migration>,
-    /// Hand a child's state over when it moves, whatever the migration's options say. That is the default
-    #[arg(long)]
-    handover: bool,
     /// How changes reach the other nodes: pubsub or gossip [default: pubsub]
     #[arg(long, value_name = "STRATEGY")]
     sync: Option<Synchronization>,
@@ -124,19 +120,7 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
 fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Problem> {
     let id = HubId::new(name).map_err(|error| Problem::Arguments(format!("hub `{name}`: {error}")))?;
     let mut config = HubConfig::new(id);
-    if file.turns_handover_off {
-        config.migration = config.migration.without_handover();
-    }
-
-    let mut set = |field: &str, value: &str| {
-        // A file is stored data, so a quorum keeps the meaning that it has in stored text.
-        let is_stored_text = field == "partition" || field == "migration" && file.turns_handover_off;
-        if is_stored_text {
-            config.set(field, &spell_out_stored(value))
-        } else {
-            config.set(field, value)
-        }
-    };
+    let mut set = |field: &str, value: &str| config.set(field, value);
     apply_table("hub", &file.hub, &mut set)?;
     if let Some(own) = file.hubs.get(name) {
         apply_table(&format!("hubs.{name}"), own, set)?;
@@ -190,21 +174,7 @@ impl Strategies {
         config.migration = self.migration.clone().unwrap_or_else(|| config.migration.clone());
         config.synchronization = self.sync.clone().unwrap_or_else(|| config.synchronization.clone());
         config.partition = self.partition.clone().unwrap_or_else(|| config.partition.clone());
-        self.apply_set_options(false, |option, value| config.set(option, value))?;
-
-        if self.handover {
-            config.migration = config.migration.clone().with_handover();
-            if !config.migration.hands_over() {
-                let problem = format!("--handover: migration `{}` has none: use cold or hot", config.migration);
-                return Err(Problem::Arguments(problem));
-            }
-            if config.redundancy != Redundancy::Singularity {
-                let problem = "--handover moves the state of one copy: use --redundancy singularity, or leave it out";
-                return Err(Problem::Arguments(problem.to_owned()));
-            }
-        }
-
-        Ok(())
+        self.apply_set_options(false, |option, value| config.set(option, value))
     }
 }
 
@@ -320,7 +290,6 @@ mod tests {
     fn handover_is_on_unless_it_is_turned_off() {
         for (line, text, hands_over) in [
             ("", "", true),
-            ("--handover", "", true),
             ("--migration hot", "", true),
             ("", "[hub]\nmigration = \"hot\"\n", true),
             ("--migration hot:handover=false", "", false),
@@ -332,27 +301,23 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_has_safe_defaults_in_flags_and_its_stored_meaning_in_a_file() {
-        let partition = |line, text| given(line, text, &[]).unwrap().hubs[0].partition.to_string();
-        assert_eq!(partition("--partition static:2", ""), "static:2:startup-confirm");
-        assert_eq!(partition("--set partition=static:2", ""), "static:2:startup-confirm");
-        assert_eq!(partition("", "[hub]\npartition = \"static:2\"\n"), "static:2:startup_confirm=false");
-        assert_eq!(partition("", "[hub]\npartition = \"static:2:startup-confirm\"\n"), "static:2:startup-confirm");
-        assert_eq!(
-            partition("", "[hubs.x]\npartition = { strategy = \"majority\" }\n"),
-            "majority:initial_cluster_size=1"
-        );
+    fn a_quorum_has_the_same_safe_defaults_in_flags_and_in_a_file() {
+        for (line, text) in [
+            ("--partition static:2", ""),
+            ("--set partition=static:2", ""),
+            ("", "[hub]\npartition = \"static:2\"\n"),
+            ("", "[hubs.x]\npartition = { strategy = \"static\", quorum_size = 2 }\n"),
+        ] {
+            let partition = given(line, text, &[]).unwrap().hubs[0].partition.to_string();
+            assert_eq!(partition, "static:2:startup-confirm", "{line:?} {text:?}");
+        }
     }
 
     #[test]
     fn config_errors_name_their_location() {
         for (line, text, expected) in [
-            (
-                "--migration autonomous --handover",
-                "",
-                "--handover: migration `autonomous` has none: use cold or hot",
-            ),
             ("--set partition=majority", "", "add the number of nodes, as in majority:3"),
+            ("", "[hub]\npartition = \"majority\"\n", "add the number of nodes, as in majority:3"),
             ("--set lease", "", "--set lease: not an option and its value"),
             ("--set colour=red", "", "--set colour=red: "),
             ("--set lease=soon", "", "write it as 10s"),

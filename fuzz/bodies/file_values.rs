@@ -16,10 +16,10 @@ pub fn run(bytes: &[u8]) {
     let _ = pem::private_key(bytes);
 
     let text = String::from_utf8_lossy(bytes);
-    for role in [Role::Setting, Role::Prefix, Role::Path, Role::DataDir, Role::Store, Role::Secret, Role::Data] {
+    for role in [Role::Setting, Role::Prefix, Role::Path, Role::Store, Role::Secret, Role::Data] {
         let escaped = resolve(&format!("{LITERAL_PREFIX}{text}"), role, &|_| None).expect("the escape always works");
         let prefix = match role {
-            Role::Path | Role::DataDir if text.starts_with('~') => "./",
+            Role::Path if text.starts_with('~') => "./",
             // A secret that needs no escape may itself begin with that word.
             Role::Secret if resolve(&text, role, &|_| None).is_ok() => LITERAL_PREFIX,
             _ => "",

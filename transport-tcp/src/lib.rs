@@ -73,7 +73,7 @@ use process_hub_core::__private::log;
 pub use disk::data::{DataDir, DataDirError};
 pub use disk::record::RecordFiles;
 pub use node::error::StartError;
-pub use node::{DEVELOPMENT_COOKIE, Node, NodeBuilder};
+pub use node::{Node, NodeBuilder};
 #[cfg(feature = "leave-on-signal")]
 pub use process_hub_typed::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use runtime::Tokio;

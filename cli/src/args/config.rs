@@ -15,7 +15,6 @@ use toml::{Spanned, Table, Value};
 use super::NodeArgs;
 use crate::failure::{Failure, Outcome};
 use crate::input::{self, Scalar};
-use crate::logging;
 use crate::programs::allowed::AllowList;
 use crate::written::{self, Role, ValueResolver};
 use crate::{secret, store};
@@ -24,8 +23,11 @@ use crate::{secret, store};
 pub(crate) const LAYOUT_HINT: &str = "the file has flags first, such as listen = \"127.0.0.1:7401\", and then the tables \
                                  [hub], [hubs.NAME], [membership] and [programs.NAME]";
 
-/// The keys that stored files may have, although they are no flags.
-const RETIRED_KEYS: [&str; 1] = ["forget-leavers"];
+/// The keys that stored files may have, although they are no flags, each with its remedy.
+const RETIRED_KEYS: [(&str, &str); 2] = [
+    ("forget-leavers", "remove it"),
+    ("handover", "remove it. To turn handover off, write migration = \"cold:handover=false\""),
+];
 
 /// The contents of a configuration file.
 #[derive(Debug, Default, Deserialize)]
@@ -37,9 +39,6 @@ pub(crate) struct File {
     pub(crate) hubs: BTreeMap<String, Table>,
     pub(crate) membership: Table,
     pub(crate) programs: AllowList,
-    /// Whether the file has `handover = false`.
-    #[serde(skip)]
-    pub(crate) turns_handover_off: bool,
     /// The flags that the file sets.
     #[serde(skip)]
     flags: BTreeSet<String>,
@@ -109,9 +108,10 @@ impl Source<'_> {
         let mut values = ValueResolver::default();
         let (mut file, flags) = self.parse(&mut values)?;
         for (key, value) in flags {
-            if RETIRED_KEYS.contains(&key.replace('_', "-").as_str()) {
+            let flag = key.replace('_', "-");
+            if let Some((_, remedy)) = RETIRED_KEYS.iter().find(|(retired, _)| *retired == flag) {
                 file.warnings
-                    .push(format!("{name} sets `{key}`, which has no effect: remove it"));
+                    .push(format!("{name} sets `{key}`, which has no effect: {remedy}"));
                 continue;
             }
 
@@ -120,31 +120,22 @@ impl Source<'_> {
                 let command = self.command.get_name();
                 return Err(wrong(&format!("unknown field `{key}`: `process-hub {command} --help` lists the flags")));
             };
-            if !file.flags.insert(key.replace('_', "-")) {
+            if !file.flags.insert(flag) {
                 return Err(wrong("it is set twice: remove one"));
             }
 
             let path = match self.role_of(arg) {
-                Some(Role::Path | Role::DataDir) => value.as_str(),
+                Some(Role::Path) => value.as_str(),
                 Some(Role::Store) => value.as_str().and_then(written::sqlite_file),
                 _ => None,
             };
 
             match path.map(|path| values.check_relative_path(&key, path, self.path)) {
-                // A node creates this directory, so earlier builds have started with such a file.
+                // A node reads nothing from this directory, so a second one loses nothing.
                 Some(Err(problem)) if arg.get_long() == Some("record") => values.warn(problem),
                 Some(Err(problem)) => return Err(format!("{name}: {problem}")),
                 _ => {}
             }
-
-            let value = match value.as_str() {
-                Some(word) if key == "log" && logging::is_unknown_level(word) => {
-                    let level = stored_level(word);
-                    values.warn(format_args!("log: `{word}` is no level, so the node logs at `{level}`: write that"));
-                    toml::Value::String(format!("{level},{word}"))
-                }
-                _ => value,
-            };
 
             line.splice(
                 2..2,
@@ -227,20 +218,8 @@ impl Source<'_> {
             flag if ["set", "sync"].contains(&flag) || HubConfig::SETTINGS.contains(&flag) => Some(Role::Setting),
             _ if is_given(arg, self.given_args) => None,
             "store" => Some(Role::Store),
-            "data-dir" => Some(Role::DataDir),
             _ => Some(if is_path { Role::Path } else { Role::Setting }),
         }
-    }
-}
-
-/// The level that an unknown word has in a file, which every later release must read alike. The flag refuses the word.
-fn stored_level(word: &str) -> &'static str {
-    let word = word.trim().to_lowercase();
-    let terse = ["warn", "err", "crit", "fatal", "none", "quiet", "silent"];
-    if terse.iter().any(|start| word.starts_with(start)) {
-        "warn"
-    } else {
-        "info"
     }
 }
 
@@ -304,7 +283,6 @@ impl File {
             }
             flag => {
                 let is_on: bool = Scalar::try_from(value)?.0.parse().map_err(|_| "give true or false")?;
-                self.turns_handover_off |= flag == "handover" && !is_on;
                 return Ok(Vec::from_iter(is_on.then(|| format!("--{flag}").into())));
             }
         }

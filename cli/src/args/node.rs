@@ -121,6 +121,7 @@ pub(crate) struct NodeArgs {
 
     /// What to log, to standard error: a level, or a filter such as `info,process_hub=debug`
     #[arg(long, value_name = "FILTER", default_value = "info", help_heading = "Log")]
+    #[arg(value_parser = crate::logging::parse_filter)]
     pub(crate) log: String,
     /// The format of the log
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text, help_heading = "Log")]

@@ -93,7 +93,7 @@ impl HubClient {
     }
 
     fn select(&self, selection: &Selection<'_>) -> Outcome<RegistryRows> {
-        selection.fetch(|path| self.get(path))
+        self.get(&selection.path())
     }
 
     /// Whether the hub lacks its quorum, as the queried node sees it.

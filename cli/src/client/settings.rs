@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use process_hub_core::__private::spell_out_stored;
 use process_hub_core::config::{Migration, Partition};
 
 use super::named::confirm_risk;
@@ -98,9 +97,7 @@ fn migration_in_full(hub: &HubClient, value: &str, migration: &Migration) -> Out
         return Ok(value.trim().to_owned());
     }
 
-    let present = effective
-        .get("migration")
-        .and_then(|text| spell_out_stored(text).parse::<Migration>().ok());
+    let present = effective.get("migration").and_then(|text| text.parse::<Migration>().ok());
     if !migration.hands_over() && present.is_some_and(|present| present.hands_over()) {
         confirm_risk("this value turns `handover` off, so children will lose their states whenever they move")?;
     }

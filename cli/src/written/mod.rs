@@ -41,7 +41,7 @@ impl ValueResolver {
     pub(crate) fn resolve(&mut self, place: impl Display, text: &str, role: Role) -> Result<String, String> {
         let mut meaning = value::resolve(text, role, &variable);
         let path = match role {
-            Role::Path | Role::DataDir => Some(text),
+            Role::Path => Some(text),
             Role::Store => sqlite_file(text),
             _ => None,
         };
@@ -53,15 +53,6 @@ impl ValueResolver {
                 "{place}: the path exists exactly as written, so it is not expanded: move its contents, or begin the \
                  value with `{LITERAL_PREFIX}`"
             ));
-            meaning = value::resolve(&format!("{LITERAL_PREFIX}{text}"), role, &variable);
-        }
-
-        // Those builds took all other values as written too, and their files must keep working. But a wrong secret or
-        // store does harm at once, and a pattern has never granted what its author meant.
-        let is_strict =
-            matches!(role, Role::Secret | Role::Store | Role::DataDir) || role == Role::Prefix && text.ends_with('*');
-        if !is_strict && let Err(problem) = &meaning {
-            self.warn(format_args!("{place} is taken as written: {problem}"));
             meaning = value::resolve(&format!("{LITERAL_PREFIX}{text}"), role, &variable);
         }
 

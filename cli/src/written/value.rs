@@ -18,8 +18,6 @@ pub(crate) enum Role {
     Prefix,
     /// A setting that may begin with `~`.
     Path,
-    /// The path of the data directory, where a mistake does as much harm as in a store.
-    DataDir,
     /// A store's URL: a path for SQLite, and otherwise a setting with a secret in it.
     Store,
     /// It may contain any character, so only a `${NAME}` that is the whole value is expanded, or needs `literal:`.
@@ -43,12 +41,12 @@ pub(crate) fn resolve(text: &str, role: Role, variables: Variables<'_>) -> Resul
     let mut reader = Reader { variables, has_suspect_placeholder: false };
     let text = match (text.strip_prefix(LITERAL_PREFIX), role) {
         // The path goes on to the command line, which expands `~` too.
-        (Some(text), Role::Path | Role::DataDir) if text.starts_with('~') => format!("./{text}"),
+        (Some(text), Role::Path) if text.starts_with('~') => format!("./{text}"),
         (Some(rest), Role::Secret) if !matches!(split_variable_reference(rest), Some((_, ""))) => text.to_owned(),
         (Some(text), _) => text.to_owned(),
         (None, Role::Prefix) if text.ends_with('*') => return Err(refusal("a prefix is no pattern: remove the `*`")),
         (None, Role::Setting | Role::Prefix) => reader.setting(text)?,
-        (None, Role::Path | Role::DataDir) => reader.path(text)?,
+        (None, Role::Path) => reader.path(text)?,
         (None, Role::Store) => reader.store(text.trim())?,
         (None, Role::Secret) => reader.secret(text)?,
         (None, Role::Data) => {

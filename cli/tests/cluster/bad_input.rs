@@ -257,11 +257,6 @@ fn invalid_strategies_prevent_startup() {
         (&["--redundancy", "replication:many"], &["--redundancy", "`many` is not a whole number"]),
         (&["--redundancy", "replication:65"], &["redundancy.factor = 65", "from 1 to 64"]),
         (&["--migration", "warm"], &["--migration", "use one of cold, hot, autonomous"]),
-        (&["--migration", "autonomous", "--handover"], &["has none: use cold or hot"]),
-        (
-            &["--handover", "--redundancy", "replication:2"],
-            &["handover moves the state of one copy", "use --redundancy singularity"],
-        ),
         (&["--sync", "gossip:recipients=0"], &["synchronization.recipients = 0"]),
         (&["--partition", "dynamic:101%"], &["partition.quorum_size = 101", "from 1 to 100"]),
         (&["--partition", "static"], &["partition.quorum_size = 0"]),

@@ -13,7 +13,7 @@ use crate::support::processes::{Cluster, Loopback};
 const PAGE: &str = include_str!("../../../docs/operate/upgrading.md");
 /// The last node replaces the third.
 const NAMES: [&str; 4] = ["n1", "n2", "n3", "n4"];
-const FLAGS: [&str; 4] = ["--data-dir=data/{name}", "--tls=tls/{name}", "--handover", "--leave-delay=0"];
+const FLAGS: [&str; 3] = ["--data-dir=data/{name}", "--tls=tls/{name}", "--leave-delay=0"];
 const COUNT: usize = 12;
 
 /// The page's shell blocks, as lists of commands. Panics if the page gains or loses a block.

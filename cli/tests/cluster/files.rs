@@ -123,7 +123,7 @@ fn empty_configuration_logs_a_warning() {
 #[test]
 fn flags_come_from_the_file_and_the_command_line_overrides_them() {
     let dir = tempfile::tempdir().unwrap();
-    let text = "name = 'other'\nhub = ['orders']\nweight = 3\nlabel = ['ssd', 7]\nhandover = true\nleave-delay = 0\n\
+    let text = "name = 'other'\nhub = ['orders']\nweight = 3\nlabel = ['ssd', 7]\nleave-delay = 0\n\
                 accept_plaintext = false\njoin_timeout = '1s'\nsync = 'gossip'\nset = ['first_start=true', 'migration=cold']\n";
     let config = write(dir.path(), "config.toml", format!("{MARK}{}", text.replace('\n', "\r\n")));
     let node = Node::start("n1", &["--config", &config, "--weight", "2", "--migration", "hot"]);
@@ -136,15 +136,16 @@ fn flags_come_from_the_file_and_the_command_line_overrides_them() {
 }
 
 #[test]
-fn a_file_that_turns_handover_off_or_names_a_bare_quorum_keeps_its_meaning() {
+fn a_file_of_the_previous_release_opens_with_the_safe_meaning() {
     let dir = tempfile::tempdir().unwrap();
-    let config = write(dir.path(), "config.toml", "handover = false\nmigration = 'hot'\npartition = 'majority'\n");
+    let config = write(dir.path(), "config.toml", "handover = false\nmigration = 'hot'\npartition = 'static:1'\n");
     let node = Node::start("n1", &["--config", &config, "--set", "first_start=true"]);
     node.ready();
 
     let settings = &node.get("/v1/hubs/demo/settings").1["effective"];
-    assert_eq!(settings["migration"], "hot:handover=false");
-    assert_eq!(settings["partition"], "majority:initial_cluster_size=1");
+    assert_eq!(settings["migration"], "hot:handover");
+    assert_eq!(settings["partition"], "static:1:startup-confirm");
+    node.logs(&["WARN", "sets `handover`, which has no effect", "cold:handover=false"]);
 }
 
 #[test]
@@ -165,7 +166,9 @@ fn mistakes_in_the_flags_of_a_file_name_their_key() {
         ("lissen = 1", "unknown field `lissen`"),
         ("weight = 'heavy'", "weight: invalid value 'heavy'"),
         ("weight = [1, 2]", "weight: this array is not allowed"),
-        ("handover = 'yes'", "handover: give true or false"),
+        ("accept_plaintext = 'yes'", "accept_plaintext: give true or false"),
+        ("partition = 'majority'", "add the number of nodes, as in majority:3"),
+        ("log = 'warning'", "log: invalid value 'warning' for '--log <FILTER>': there is no such level"),
         ("record = false", "record: it is not a switch"),
         ("leave_delay = 1\nleave-delay = 2", "set twice"),
         ("migration = 'hot'\n[hub]\nmigration = 'cold'", "set twice"),

@@ -43,7 +43,7 @@ fn stop(node: Node) -> Vec<String> {
 
 fn with_disk(dir: &Path, name: &str, join: &str, more: &[&str]) -> Node {
     let data = dir.join(name);
-    let flags = ["--data-dir", data.to_str().unwrap(), "--join", join, "--migration", "hot", "--handover"];
+    let flags = ["--data-dir", data.to_str().unwrap(), "--join", join, "--migration", "hot"];
     let node = Node::start(name, &[&flags, more].concat());
     node.ready();
     node

@@ -1,4 +1,4 @@
-//! Tests that listings fetch only the children that they show, and still work on a node that has no filters.
+//! Tests that listings fetch only the children that they show.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -25,14 +25,12 @@ struct Relay {
 }
 
 impl Relay {
-    /// `heeds` selects the parameters of `/registry` that reach the node.
-    fn start(node: &Node, heeds: fn(&str) -> bool) -> Self {
+    fn start(node: &Node) -> Self {
         let admin = node.admin.clone();
         let rows = Arc::new(AtomicUsize::new(0));
         let counted = rows.clone();
         let relay = move |method: Method, uri: Uri, body: Bytes| async move {
-            let parameters = uri.query().unwrap_or_default().split('&').filter(|parameter| heeds(parameter));
-            let url = format!("{admin}{}?{}", uri.path(), Vec::from_iter(parameters).join("&"));
+            let url = format!("{admin}{uri}");
             let body = serde_json::from_slice(&body).unwrap_or(Value::Null);
             let (status, answer) = ask(method.as_str(), &url, &body);
 
@@ -67,7 +65,7 @@ fn start_tagged(node: &Node) {
 fn commands_fetch_only_the_rows_that_they_need() {
     for others in [100, 1_000] {
         let node = Node::start("n1", &[]);
-        let relay = Relay::start(&node, |_| true);
+        let relay = Relay::start(&node);
         start_counters(&node, "c", others);
         start_tagged(&node);
 
@@ -90,33 +88,21 @@ fn commands_fetch_only_the_rows_that_they_need() {
 }
 
 #[test]
-fn commands_print_the_same_if_the_node_heeds_only_the_limit() {
+fn filters_combine() {
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 30);
     start_tagged(&n1);
     agreed(&[&n1, &n2], 40);
 
-    let today = Relay::start(&n1, |_| true);
-    let previous = Relay::start(&n1, |parameter| parameter.starts_with("limit="));
-    for filters in [
-        &[][..],
-        &["--limit", "0"],
-        &["--limit", "5"],
-        &["--tag", TAG],
-        &["--tag", TAG, "--limit", "3"],
-        &["--tag", TAG, "--limit", "33"],
-        &["--node", "n2", "--kind", "counter", "--limit", "4"],
-        &["--not-running", "--limit", "4"],
-        &["--shards"],
+    let relay = Relay::start(&n1);
+    for (filters, shown) in [
+        (&["--limit", "0"][..], 0),
+        (&["--tag", TAG, "--limit", "33"], 10),
+        (&["--node", "n2", "--kind", "counter", "--limit", "4"], 4),
+        (&["--shards"], 0),
     ] {
-        for command in [&["ls"][..], &["ls", "--json"]] {
-            let args = [command, filters].concat();
-            assert_eq!(previous.run(&args).0, today.run(&args).0, "{args:?}");
-        }
+        assert_eq!(relay.run(&[&["ls"], filters].concat()).1, shown, "{filters:?}");
     }
-
-    assert_eq!(previous.run(&["stop", "--tag", TAG]).0.lines().count(), 10);
-    agreed(&[&n1, &n2], 30);
 }
 
 #[test]

@@ -114,7 +114,7 @@ fn manual_lists_exactly_the_exported_metrics() {
 
 #[test]
 fn metrics_match_the_operations_performed() {
-    let nodes = cluster_with(["n1", "n2"], &["--migration", "hot", "--handover"]);
+    let nodes = cluster_with(["n1", "n2"], &["--migration", "hot"]);
     start_counters(&nodes[0], "c", 40);
     let places = agreed(&nodes.each_ref(), 40);
     let share = places.values().filter(|(at, _)| at == "n1").count();
@@ -146,7 +146,7 @@ fn metrics_match_the_operations_performed() {
     assert!(metrics.get("process_resident_memory_bytes", &[]) > 1e6);
 
     // A third node joins and receives its share of the children, with their state.
-    let n3 = Node::start("n3", &["--migration", "hot", "--handover", "--join", &nodes[0].listen]);
+    let n3 = Node::start("n3", &["--migration", "hot", "--join", &nodes[0].listen]);
     settled(&[&nodes[0], &nodes[1], &n3], 40);
     let came = until("n3 has its share", || {
         let places = agreed(&[&nodes[0], &nodes[1], &n3], 40);

@@ -7,7 +7,7 @@ use crate::support::cluster::{add, agreed, cluster_with, settled, start_counters
 use crate::support::process::Node;
 use crate::support::{until, when};
 
-const HANDOVER: [&str; 3] = ["--migration", "hot", "--handover"];
+const HOT_SWAP: [&str; 2] = ["--migration", "hot"];
 
 /// The `--join` addresses with which the first node restarts.
 #[derive(Clone, Copy, PartialEq)]
@@ -37,7 +37,7 @@ fn roll<const N: usize>(nodes: [Node; N], first: First, args: &[&str]) -> [Node;
 
 /// Asserts that counters keep their values over two rolling restarts.
 fn nothing_is_lost<const N: usize>(names: [&str; N], first: First) {
-    let nodes = cluster_with(names, &HANDOVER);
+    let nodes = cluster_with(names, &HOT_SWAP);
     start_counters(&nodes[0], "c", 50);
 
     let ids = |n: usize| format!("c{n}");
@@ -47,7 +47,7 @@ fn nothing_is_lost<const N: usize>(names: [&str; N], first: First) {
 
     let mut nodes = nodes;
     for round in 1..=2 {
-        nodes = roll(nodes, first, &HANDOVER);
+        nodes = roll(nodes, first, &HOT_SWAP);
         agreed(&nodes.each_ref(), 50);
         for n in 0..50 {
             assert_eq!(add(&nodes[n % N], &ids(n), 1), 5 + round, "{}", ids(n));
@@ -131,7 +131,7 @@ fn shared_manifest_restarts_no_running_child() {
     let file = dir.path().join("children.toml");
     std::fs::write(&file, "[[child]]\nid = \"m{n}\"\ncount = 40\nkind = \"counter\"\n").unwrap();
 
-    let flags = [&HANDOVER[..], &["--children", file.to_str().unwrap()]].concat();
+    let flags = [&HOT_SWAP[..], &["--children", file.to_str().unwrap()]].concat();
     let [n1, n2] = cluster_with(["n1", "n2"], &flags);
     agreed(&[&n1, &n2], 40);
 

@@ -25,7 +25,7 @@ fn all_count_to(node: &Node, value: i64) {
 fn leave_hub_stays_at_its_deadline_and_leaves_no_drain_behind() {
     for migration in ["--migration=hot", "--migration=cold"] {
         let dir = tempfile::tempdir().unwrap();
-        let usual = [migration, "--handover", "--set=concurrent_moves=1"];
+        let usual = [migration, "--set=concurrent_moves=1"];
         let n1 = Node::start("n1", &usual);
         let flags = [&usual[..], &["--join", &n1.listen, "--data-dir", dir.path().to_str().unwrap()]].concat();
         let n2 = Node::start("n2", &flags);
@@ -84,7 +84,7 @@ fn a_reset_does_not_lock_a_serving_hub() {
 #[test]
 #[cfg(target_os = "linux")]
 fn a_terminal_must_confirm_an_act_that_loses_states() {
-    let node = Node::start("n1", &["--label", "ssd", "--handover"]);
+    let node = Node::start("n1", &["--label", "ssd"]);
     node.ready();
     assert_prints(&node, &["start", "tied", "--kind", "counter", "--requires", "ssd", "--timeout", "60s"], "tied");
 

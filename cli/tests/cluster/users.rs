@@ -12,14 +12,13 @@ use std::thread;
 
 use process_hub_codec::__private::user_secrets::VARIABLE;
 use process_hub_core::config::HubConfig;
-use process_hub_tcp::DEVELOPMENT_COOKIE;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::support::cluster::{meet, start_counters};
+use crate::support::cluster::start_counters;
 use crate::support::http::{bearer, raw, refused};
 use crate::support::process::{Node, PROGRAM, assert_prints, client, run};
-use crate::support::{WAIT_TIMEOUT, public_cookie, until, user_cookie, when};
+use crate::support::{WAIT_TIMEOUT, until, when};
 
 /// A user id that no account has.
 const UNUSED_ID: u32 = 61_873;
@@ -109,11 +108,7 @@ fn another_user_can_neither_join_nor_use_the_admin_api() {
     start_counters(&node, "c", 1);
 
     let other = User::new();
-    let public = other.dir.path().join("public");
-    fs::write(&public, DEVELOPMENT_COOKIE).unwrap();
-    chmod(&public, 0o644);
     await_rejection(&other.start("default", &["--join", &node.listen]));
-    await_rejection(&other.start("public", &["--join", &node.listen, "--cookie-file", "public"]));
 
     for args in [&["members"][..], &["get", "c0"], &["stop", "c0", "--hub", "demo"], &["page"], &["events"]] {
         let (status, printed) = other.ask(&node, args);
@@ -272,20 +267,6 @@ fn the_link_to_the_page_holds_no_token() {
 
     let node = Node::start("n1", &["--admin-token-file", file]);
     assert_eq!(client(&node, &["page", "--token-file", file]), (0, format!("{}/v1/page/\n", node.admin)));
-}
-
-#[test]
-fn a_cluster_rolls_from_the_public_cookie_to_the_users() {
-    let both = tempfile::NamedTempFile::new().unwrap();
-    fs::write(&both, format!("{}\n{DEVELOPMENT_COOKIE}\n", user_cookie())).unwrap();
-    let both = both.path().to_str().unwrap();
-
-    let n1 = Node::start("n1", &["--cookie-file", public_cookie()]);
-    let n2 = Node::start("n2", &["--cookie-file", both, "--join", &n1.listen]);
-    meet(&[&n1, &n2]);
-
-    let n1 = n1.restart(&["--join", &n2.listen]);
-    meet(&[&n1, &n2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

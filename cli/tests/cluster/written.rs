@@ -86,6 +86,11 @@ fn placeholders_and_files_of_another_type_are_refused() {
     };
     for (flag, text, words) in [
         ("--config", "store = 'postgres://u:hidden@$HOST/db'", "line 1: store: only `${NAME}` is expanded"),
+        ("--config", "label = ['$SYS']", "line 1: label: only `${NAME}`"),
+        ("--config", "\nrecord = '${MISSING}/data'", "line 2: record: the variable MISSING is unset"),
+        ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
+        ("--config", "[hubs.'$(hostname)']", "line 1: a key: only `${NAME}`"),
+        ("--children", "[[child]]\nid = '$SYS'\nkind = 'echo'", "line 2: id: only `${NAME}`"),
         ("--config", "weight = {{ weight }}", "line 1"),
         ("--config", "[hubs.test]\n[hubs.'${STAGE}']", "the same name as another"),
         ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir: the variable MISSING is unset"),
@@ -117,19 +122,10 @@ fn placeholders_and_files_of_another_type_are_refused() {
 }
 
 #[test]
-fn files_from_before_variables_work_with_a_warning() {
+fn harmless_mistakes_cause_a_warning() {
     let dir = directory(&[]);
     for (flag, text, words) in [
-        ("--config", "label = ['$SYS']", "line 1: label is taken as written: only `${NAME}`"),
-        (
-            "--config",
-            "\nrecord = '${MISSING}/data'",
-            "line 2: record is taken as written: the variable MISSING",
-        ),
-        ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
-        ("--config", "[hubs.'$(hostname)']", "line 1: a key is taken as written: only `${NAME}`"),
         ("--config", "record = 'beside'", "exists only beside this file"),
-        ("--children", "[[child]]\nid = '$SYS'\nkind = 'echo'", "line 2: id is taken as written"),
         ("--children", "[[child]]\nid = 'w-{n}'\nkind = 'echo'", "line 2: the id keeps its {n}: add a count"),
     ] {
         fs::write(dir.path().join("etc/file"), text).unwrap();
@@ -139,7 +135,6 @@ fn files_from_before_variables_work_with_a_warning() {
             "{text}: {log}"
         );
     }
-    assert!(dir.path().join("${MISSING}/data").is_dir());
 }
 
 #[test]
@@ -167,18 +162,12 @@ fn the_flag_refuses_an_unknown_level() {
 }
 
 #[test]
-fn an_unknown_level_or_kind_in_a_file_does_not_stop_a_node() {
+fn an_unknown_kind_in_a_gateways_file_does_not_stop_a_node() {
     let gateway = "listen = '127.0.0.1:0'\n[[token]]\nsecret = '${SECRET}'\nprincipal = 'a'\n\
                    allow = [{ kind = 'cart', id_prefix = '', verbs = ['call'] }]";
-    let dir = directory(&[("gateway", gateway), ("terse", "log = 'warning'"), ("wordy", "log = 'verbose'")]);
-    for (flags, words) in [
-        ("--config terse", "logs at `warn`"),
-        ("--config wordy", "logs at `info`"),
-        ("--store sqlite:db --gateway gateway", "the only kind is `tally`"),
-    ] {
-        let (status, log) = briefly(dir.path(), flags);
-        assert!(status == 0 && log.contains(words), "{flags}: {log}");
-    }
+    let dir = directory(&[("gateway", gateway)]);
+    let (status, log) = briefly(dir.path(), "--store sqlite:db --gateway gateway");
+    assert!(status == 0 && log.contains("the only kind is `tally`"), "{log}");
 }
 
 #[test]

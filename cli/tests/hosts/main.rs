@@ -22,7 +22,7 @@ use support::processes::Cluster;
 use support::{has_time_limits, until, when};
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
-const FLAGS: [&str; 5] = ["--partition", "majority:5", "--migration", "hot", "--handover"];
+const FLAGS: [&str; 4] = ["--partition", "majority:5", "--migration", "hot"];
 const COUNT: usize = 30;
 
 fn in_full() -> bool {

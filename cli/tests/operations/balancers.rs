@@ -100,7 +100,7 @@ impl Site {
         let listen = self.listens[at];
         let admin = self.admins[at];
         let flags = format!(
-            "--listen {listen} --advertise {advertise} --admin {admin} --join {join} --migration hot --handover \
+            "--listen {listen} --advertise {advertise} --admin {admin} --join {join} --migration hot \
              --leave-delay 0 --set recovery_grace=1s --data-dir"
         );
         let data = self.data(at);

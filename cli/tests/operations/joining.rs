@@ -15,7 +15,7 @@ use crate::support::process::{Node, PROGRAM, assert_prints, client};
 use crate::support::{until, when};
 
 const COUNT: usize = 12;
-const HANDOVER: [&str; 3] = ["--migration", "hot", "--handover"];
+const HOT_SWAP: [&str; 2] = ["--migration", "hot"];
 
 /// A directory for the files of one test.
 struct Files(TempDir);
@@ -95,7 +95,7 @@ fn a_roll_stops_at_a_replaced_cookie() {
     let new = files.cookie("new");
     let data = files.path("data");
     let manifest = files.write("children.json", r#"{"id": "c0", "kind": "counter"}"#);
-    let usual = [&HANDOVER[..], &["--cookie-file", &old]].concat();
+    let usual = [&HOT_SWAP[..], &["--cookie-file", &old]].concat();
     let [n1, n2] = cluster_with(["n1", "n2"], &usual);
     let own = ["--join", &n1.listen, "--data-dir", &data, "--set", "recovery_grace=0s"];
     let n3 = Node::start("n3", &[&usual[..], &own].concat());
@@ -103,7 +103,7 @@ fn a_roll_stops_at_a_replaced_cookie() {
     populate(&n1);
 
     let changed = ["--cookie-file", &new, "--children", &manifest, "--join-timeout", "1"];
-    let n3 = n3.restart(&[&HANDOVER[..], &own, &changed].concat());
+    let n3 = n3.restart(&[&HOT_SWAP[..], &own, &changed].concat());
     assert_held_up(&n3, "rejected");
     assert_eq!(n3.get("/v1/hubs").1[0]["running"]["n3"].as_u64().unwrap_or(0), 0, "restored children wait too");
     assert_counts_kept(&[&n1, &n2]);
@@ -120,10 +120,10 @@ fn a_roll_stops_at_a_replaced_cookie_without_join() {
     let files = Files::new();
     let old = files.cookie("old");
     let new = files.cookie("new");
-    let [n1, n2] = cluster_with(["n1", "n2"], &[&HANDOVER[..], &["--cookie-file", &old]].concat());
+    let [n1, n2] = cluster_with(["n1", "n2"], &[&HOT_SWAP[..], &["--cookie-file", &old]].concat());
     populate(&n1);
 
-    let n1 = n1.restart(&[&HANDOVER[..], &["--cookie-file", &new]].concat());
+    let n1 = n1.restart(&[&HOT_SWAP[..], &["--cookie-file", &new]].concat());
     assert_held_up(&n1, "rejected");
     assert_counts_kept(&[&n2]);
 }
@@ -131,8 +131,8 @@ fn a_roll_stops_at_a_replaced_cookie_without_join() {
 #[test]
 fn a_roll_stops_at_another_authority() {
     let certificates = Certificates::new();
-    let n1 = Node::start("n1", &[&HANDOVER[..], &["--tls", &certificates.make("n1")]].concat());
-    let flags = [&HANDOVER[..], &["--join", &n1.listen, "--tls"]].concat();
+    let n1 = Node::start("n1", &[&HOT_SWAP[..], &["--tls", &certificates.make("n1")]].concat());
+    let flags = [&HOT_SWAP[..], &["--join", &n1.listen, "--tls"]].concat();
     let n2 = Node::start("n2", &[&flags[..], &[&certificates.make("n2")]].concat());
     meet(&[&n1, &n2]);
     populate(&n1);
@@ -163,7 +163,7 @@ fn a_restart_waits_for_its_look_up() {
         let _ = writeln!(stderr(), "SKIPPED: no mounts of a process's own here");
         return;
     }
-    let n1 = Node::start("n1", &HANDOVER);
+    let n1 = Node::start("n1", &HOT_SWAP);
     populate(&n1);
     // With a pipe as the hosts file, a look-up hangs as it does on a lost DNS query.
     assert!(Command::new("mkfifo").arg(etc.path("pipe")).status().unwrap().success());
@@ -171,7 +171,7 @@ fn a_restart_waits_for_its_look_up() {
     let mut command = etc.as_etc();
     command.arg(PROGRAM);
     let join = n1.listen.replace("127.0.0.1", "hubs.test");
-    let n2 = Node::start_by(command, "n2", &[&HANDOVER[..], &["--join", &join]].concat());
+    let n2 = Node::start_by(command, "n2", &[&HOT_SWAP[..], &["--join", &join]].concat());
     assert_held_up(&n2, "looking_up");
 
     etc.write("hosts", "");
@@ -185,17 +185,17 @@ fn a_restart_waits_for_its_look_up() {
 
 #[test]
 fn running_children_survive_a_lone_nodes_starts() {
-    let [n1, n2] = cluster_with(["n1", "n2"], &HANDOVER);
+    let [n1, n2] = cluster_with(["n1", "n2"], &HOT_SWAP);
     // First start and stop the children once, so that those that keep running are on their second start. If conflicts
     // were decided by a simple start count, the first starts on the isolated node n3 would then win.
     start_counters(&n1, "c", COUNT);
     let ids: Vec<String> = (0..COUNT).map(|at| format!("c{at}")).collect();
     assert_prints(&n1, &[vec!["stop"], ids.iter().map(String::as_str).collect()].concat(), "stopped");
     populate(&n1);
-    let lone = Node::start("n3", &HANDOVER);
+    let lone = Node::start("n3", &HOT_SWAP);
     start_counters(&lone, "c", COUNT);
 
-    let bridge = Node::start("n4", &[&HANDOVER[..], &["--join", &n1.listen, "--join", &lone.listen]].concat());
+    let bridge = Node::start("n4", &[&HOT_SWAP[..], &["--join", &n1.listen, "--join", &lone.listen]].concat());
     let all = [&n1, &n2, &lone, &bridge];
     meet(&all);
     assert_counts_kept(&all);
@@ -205,17 +205,17 @@ fn running_children_survive_a_lone_nodes_starts() {
 /// old node must warn that the children end with it.
 #[test]
 fn a_roll_by_health_warns_of_the_children_that_it_ends() {
-    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &HANDOVER);
+    let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &HOT_SWAP);
     populate(&n1);
     n1.signal(Signal::TERM);
     n1.ended();
 
     // Restart the nodes on new ports, so that n3 cannot find them, however slowly this test runs.
-    let n1 = Node::start("n1", &HANDOVER);
+    let n1 = Node::start("n1", &HOT_SWAP);
     n2.signal(Signal::TERM);
     n2.ended();
 
-    let _n2 = Node::start("n2", &[&HANDOVER[..], &["--join", &n1.listen]].concat());
+    let _n2 = Node::start("n2", &[&HOT_SWAP[..], &["--join", &n1.listen]].concat());
     n3.signal(Signal::TERM);
     let (_, log) = n3.ended();
     let warns = |line: &String| line.contains("WARN") && line.contains(&format!("children={COUNT}"));

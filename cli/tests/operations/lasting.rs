@@ -256,7 +256,7 @@ fn the_documented_change_of_authority_keeps_all_children() {
         drop(certificate(dir.path(), name, &["--new-authority"]));
     }
 
-    let mut cluster = Cluster::new(Loopback, &NAMES, &["--tls=tls/{name}", "--handover", "--leave-delay=0"]);
+    let mut cluster = Cluster::new(Loopback, &NAMES, &["--tls=tls/{name}", "--leave-delay=0"]);
     cluster.dir = dir;
     cluster.start_all(&[]);
     cluster.await_ready();

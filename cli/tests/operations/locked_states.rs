@@ -41,7 +41,7 @@ fn metric(node: &Node, name: &str) -> usize {
 #[test]
 fn states_outlast_an_outage_but_not_a_takeover() {
     let mut doors = Doors::new(&NAMES);
-    let args = ["--partition", "majority:3", "--migration", "hot", "--handover"];
+    let args = ["--partition", "majority:3", "--migration", "hot"];
     let args = [&args[..], &["--set", "stop_timeout=2s", "--set", "first_start=true"]].concat();
     let nodes = [0, 1, 2].map(|at| doors.start(at, &args));
     let all = nodes.each_ref();

@@ -16,7 +16,7 @@ const CHILDREN: usize = 60;
 /// Starts a node as the manual does for production, with the default times.
 fn start(disks: &Path, name: &str, more: &[&str]) -> Node {
     let data = disks.join(name);
-    let flags = ["--partition", "majority:3", "--handover", "--data-dir", data.to_str().unwrap()];
+    let flags = ["--partition", "majority:3", "--data-dir", data.to_str().unwrap()];
     let cookie = disks.join("cookie");
     Node::start(name, &[&flags[..], &["--cookie-file", cookie.to_str().unwrap()], more].concat())
 }

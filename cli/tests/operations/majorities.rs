@@ -10,8 +10,7 @@ use crate::support::process::{Node, client};
 use crate::support::{until, when};
 
 const COUNT: usize = 30;
-const FLAGS: [&str; 7] =
-    ["--partition", "majority:3", "--handover", "--set", "stop_timeout=1s", "--set", "recovery_grace=1s"];
+const FLAGS: [&str; 6] = ["--partition", "majority:3", "--set", "stop_timeout=1s", "--set", "recovery_grace=1s"];
 
 fn start(name: &str, disks: Option<&Path>, more: &[&str]) -> Node {
     let disk = disks.map(|disks| disks.join(name).display().to_string());

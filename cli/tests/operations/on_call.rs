@@ -82,7 +82,7 @@ fn duplicates_count_under_hot_swap() {
 
 #[test]
 fn duplicates_count_under_handover() {
-    duplicates_count_but_moves_do_not(&["--migration", "hot", "--handover"]);
+    duplicates_count_but_moves_do_not(&["--migration", "hot"]);
 }
 
 #[test]

@@ -14,12 +14,11 @@ use crate::support::http::{self, refused};
 use crate::support::process::{Node, assert_prints, client, eventually_prints};
 use crate::support::{until, when};
 
-const MAJORITY: [&str; 11] = [
+const MAJORITY: [&str; 10] = [
     "--partition",
     "majority:3",
     "--migration",
     "hot",
-    "--handover",
     "--leave-delay",
     "0",
     "--set",

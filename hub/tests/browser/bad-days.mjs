@@ -71,7 +71,7 @@ test('the database’s bad days', async (t) => {
   giveUrls('first');
 
   const addresses = await Promise.all(ways.map(async () => `127.0.0.1:${await freePort()}`));
-  const chart = ['--partition', 'majority:3', '--migration', 'cold', '--handover', '--join', addresses.join()];
+  const chart = ['--partition', 'majority:3', '--migration', 'cold', '--join', addresses.join()];
   const nodes = await Promise.all(addresses.map(async (address, at) => {
     const node = await startNode(`n${at + 1}`, [...chart, '--listen', address, '--data-dir', `${folder}/n${at}`, '--store-file', `${folder}/url${at}`]);
     t.after(node.kill);

@@ -24,10 +24,6 @@ use process_hub_typed::{Cookie, CookieError, LinkLimits};
 #[cfg(feature = "tls")]
 use crate::TlsFiles;
 
-/// A public cookie, which admits every user who can connect. Give it to [`NodeBuilder::cookie`] only to join nodes that
-/// have it, and rotate it away afterwards.
-pub const DEVELOPMENT_COOKIE: &str = "process-hub development cookie: public, for loopback only";
-
 /// The entry point for starting a node: see [`Node::builder`].
 ///
 /// ```no_run

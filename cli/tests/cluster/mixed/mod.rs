@@ -68,7 +68,7 @@ impl Counter {
     }
 }
 
-const HANDOVER: [&str; 5] = ["--migration", "hot", "--handover", "--label", "counters"];
+const HOT_SWAP: [&str; 4] = ["--migration", "hot", "--label", "counters"];
 /// The embedded node refuses this count as a state.
 const UNLUCKY: i64 = 666;
 
@@ -148,7 +148,7 @@ fn start_counter(n1: &Node, g1: &Embedded, count: i64) {
 
 #[test]
 fn an_embedded_node_calls_a_counter_and_takes_its_state() {
-    let n1 = Node::start("n1", &HANDOVER);
+    let n1 = Node::start("n1", &HOT_SWAP);
     let g1 = join(&[&n1], &["counters"], 0);
     start_counter(&n1, &g1, 10);
     assert_eq!(add_through(&g1, "c1", 3), 13);
@@ -170,7 +170,7 @@ fn an_embedded_node_calls_a_counter_and_takes_its_state() {
 
 #[test]
 fn a_refused_state_is_logged_and_explained_by_every_node() {
-    let [n1, n2] = cluster_with(["n1", "n2"], &HANDOVER);
+    let [n1, n2] = cluster_with(["n1", "n2"], &HOT_SWAP);
     let g1 = join(&[&n1, &n2], &["counters"], 0);
     start_counter(&n1, &g1, UNLUCKY);
 
@@ -199,7 +199,7 @@ fn a_refused_state_is_logged_and_explained_by_every_node() {
 
 #[test]
 fn labels_keep_children_off_nodes_that_lack_their_kind() {
-    let n1 = Node::start("n1", &HANDOVER);
+    let n1 = Node::start("n1", &HOT_SWAP);
     let g1 = join(&[&n1], &["rooms"], 1);
     let spec = |kind: &str, label: &str, number: i64| {
         let id = format!("{kind}{number}").parse().unwrap();

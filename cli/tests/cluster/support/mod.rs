@@ -43,18 +43,6 @@ pub(crate) fn user_cookie() -> String {
     user_secret(UserSecret::Cookie)
 }
 
-/// The path of a file with the public cookie, which is the default of the previous release.
-#[allow(dead_code, reason = "each test program uses a part")]
-pub(crate) fn public_cookie() -> &'static str {
-    const PATH: &str = concat!(env!("CARGO_TARGET_TMPDIR"), "/public-cookie");
-
-    // Nodes of other tests may be reading the file, so replace it whole.
-    let file = tempfile::NamedTempFile::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    std::fs::write(&file, process_hub_tcp::DEVELOPMENT_COOKIE).unwrap();
-    file.persist(PATH).unwrap();
-    PATH
-}
-
 /// Makes the secret if no node has yet.
 fn user_secret(secret: UserSecret) -> String {
     let mut random = [0; 32];

@@ -21,7 +21,7 @@ fn start(dir: &Path, name: &str, join: &[&str]) -> Node {
     }
 
     let quorum = ["--partition=majority:3", "--set=stop_timeout=1s", "--set=recovery_grace=1s"];
-    Node::start(name, &[&["--handover", "--data-dir", data.to_str().unwrap()], &quorum[..], join].concat())
+    Node::start(name, &[&["--data-dir", data.to_str().unwrap()], &quorum[..], join].concat())
 }
 
 /// Waits until today's default is effective, all children run, and the only errors and warnings are `expected`.

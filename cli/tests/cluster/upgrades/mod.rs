@@ -16,7 +16,7 @@ use process_hub_core::wire::{PREFIX, PROTOCOL, VERSIONS};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{CHILDREN, add, agreed, cluster, cluster_with, meet, start_counters};
+use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, start_counters};
 use crate::support::load::Load;
 use crate::support::process::{Node, PROGRAM, run};
 use crate::support::{service, until, when};
@@ -60,13 +60,8 @@ impl Release {
 
     fn start(self, name: &str, flags: &[&str]) -> Node {
         let (command, own) = self.program();
-        Node::start_by(command, name, &[flags, &cookie_flags(), &own.split_whitespace().collect::<Vec<_>>()].concat())
+        Node::start_by(command, name, &[flags, &own.split_whitespace().collect::<Vec<_>>()].concat())
     }
-}
-
-/// The upgrade step from a release whose default cookie is public.
-fn cookie_flags() -> [&'static str; 2] {
-    ["--cookie-file", crate::support::public_cookie()]
 }
 
 /// A change that is rolled out to all nodes, and a check that it has taken effect.
@@ -157,7 +152,7 @@ fn declared(node: &Node) -> usize {
 
 fn flags(dir: &Path, name: &str, join: &str) -> Vec<String> {
     let data = dir.join(name).display().to_string();
-    ["--handover", "--leave-delay", "1", "--data-dir", &data, "--join", join]
+    ["--leave-delay", "1", "--data-dir", &data, "--join", join]
         .map(str::to_owned)
         .into()
 }
@@ -166,7 +161,7 @@ fn flags(dir: &Path, name: &str, join: &str) -> Vec<String> {
 fn changes_roll_out_and_back_under_load() {
     service::run_if_asked();
     let dir = tempfile::tempdir().unwrap();
-    let n1 = Release::Previous.start("n1", &["--handover", "--leave-delay", "1"]);
+    let n1 = Release::Previous.start("n1", &["--leave-delay", "1"]);
     let join = n1.listen.clone();
     let joiner = |name| {
         Release::Previous.start(name, &flags(dir.path(), name, &join).iter().map(String::as_str).collect::<Vec<_>>())
@@ -184,7 +179,7 @@ fn changes_roll_out_and_back_under_load() {
             let (command, own) = release.program();
             let usual = flags(dir.path(), &node.name, &join);
             let all: Vec<&str> = usual.iter().map(String::as_str).chain(own.split_whitespace()).collect();
-            let node = node.restart_by(command, &[&all[..], &cookie_flags()].concat());
+            let node = node.restart_by(command, &all);
             until(&format!("{description}: {} is ready", node.name), || {
                 when(node.get("/v1/ready").0 == 200, node.get("/v1/ready"))
             });
@@ -201,7 +196,7 @@ fn changes_roll_out_and_back_under_load() {
 
 #[test]
 fn the_protocol_of_each_member_is_reported() {
-    let [n1, n2] = cluster_with(["n1", "n2"], &cookie_flags());
+    let [n1, n2] = cluster(["n1", "n2"]);
     let n3 = Release::Previous.start("n3", &["--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
     let table = String::from_utf8(run(&["members", "--admin", &n2.admin]).stdout).unwrap();

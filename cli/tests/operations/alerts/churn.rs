@@ -20,7 +20,7 @@ pub(super) fn under_a_quorum(job: &Job<'_>) {
     let start = |number: usize| {
         let name = format!("n{number}");
         let own = ["--tls", &certificates.make(&name), "--data-dir", &job.path(&name), "--store", &store];
-        job.node(number, 3, &[&own[..], &["--partition", "majority:3", "--migration", "hot", "--handover"]].concat())
+        job.node(number, 3, &[&own[..], &["--partition", "majority:3", "--migration", "hot"]].concat())
     };
 
     churn(job, start, |node, id| {

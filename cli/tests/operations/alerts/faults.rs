@@ -122,7 +122,7 @@ fn cut(job: &Job<'_>, names: &[&str], args: &[&str], (during, check): (&[&str], 
 }
 
 pub(super) fn a_minority_is_cut_off(job: &Job<'_>) {
-    let args = [&MAJORITY[..], &["--migration", "hot", "--handover"]].concat();
+    let args = [&MAJORITY[..], &["--migration", "hot"]].concat();
     cut(
         job,
         &["n1", "n2", "n3"],

@@ -226,10 +226,6 @@ impl Site for Proxies<'_> {
         let held = held.map(|version| format!("--max-protocol={version}"));
         let mut args = [args, &["--advertise", &door.addr]].concat();
         args.extend(held.as_deref());
-        if is_new {
-            // The upgrade step from a release whose default cookie is public.
-            args.extend(["--cookie-file", crate::support::public_cookie()]);
-        }
         args.extend(
             site.doors
                 .iter()

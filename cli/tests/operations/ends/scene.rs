@@ -178,7 +178,7 @@ impl Scene {
                 Survivor::Player(player, lines)
             }
             Program::Server => Survivor::Counters(Node::start_by(server::command(), SURVIVOR, &[])),
-            Program::ProcessHub => Survivor::Counters(Node::start(SURVIVOR, &["--handover"])),
+            Program::ProcessHub => Survivor::Counters(Node::start(SURVIVOR, &[])),
         };
 
         let command = match &survivor {
@@ -189,7 +189,7 @@ impl Scene {
 
                 let (mut command, own_flags) = match program {
                     Program::Server => (server::command(), format!("--http {http}")),
-                    _ => (Command::new(PROGRAM), "--handover --leave-timeout 360".to_owned()),
+                    _ => (Command::new(PROGRAM), "--leave-timeout 360".to_owned()),
                 };
                 let flags = format!("node --name {LEAVER} --listen {listen} --admin {admin} --join {}", node.listen);
                 command.args(flags.split(' ')).args(own_flags.split(' '));

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_core::__private::spell_out_stored;
 use process_hub_core::config::Partition;
 use process_hub_core::status::MemberState;
 
@@ -21,8 +20,7 @@ const MAX_UNSAVED_MS: u64 = 10_000;
 pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut ScopedFindings<'_>) {
     let HubReport { row, settings, steering } = hub;
     let effective = |name| settings.effective.get(name);
-    // A node of the previous release reports the stored text.
-    let partition = effective("partition").and_then(|text| spell_out_stored(text).parse::<Partition>().ok());
+    let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
     if let Some(name) = effective("partition")
         && partition.is_none()
     {

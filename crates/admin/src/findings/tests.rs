@@ -168,13 +168,13 @@ fn strategies_are_checked() {
     let grown = |size, has_disk| json!({"hub.nodes": Vec::from_iter((1..=size).map(|n| format!("n{n}"))), "checkup.data_dir": has_disk});
     assert_rows(&[
         (partition("divergence"), "note no_quorum"),
-        (partition("majority"), "warning weak_quorum"),
+        (partition("majority:initial_cluster_size=1"), "warning weak_quorum"),
         (partition("majority:2"), ""),
         (grown(5, true), "note founding_size"),
         (grown(5, false), "warning no_data_dir, note founding_size"),
         (grown(9, true), "note founding_size"),
         (grown(6, false), "warning no_data_dir, warning weak_quorum"),
-        (partition("static:2"), "warning weak_quorum"),
+        (partition("static:2:startup_confirm=false"), "warning weak_quorum"),
         (partition("static:1:startup-confirm"), "warning weak_quorum"),
         (partition("static:2:startup-confirm"), ""),
         (partition("dynamic:50"), "warning weak_quorum"),

@@ -50,8 +50,6 @@ fn refusal(error: MetadataError) -> ApiError {
     let (status, code) = match &why {
         Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
         Why::TooLarge { .. } => (StatusCode::BAD_REQUEST, "too_large"),
-        // Error `older_release` (409): metadata cannot change until the named nodes are upgraded or forgotten
-        Why::OlderRelease(_) => (StatusCode::CONFLICT, "older_release"),
         Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
         Why::Leaving => (StatusCode::SERVICE_UNAVAILABLE, "leaving"),
         Why::Busy(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),

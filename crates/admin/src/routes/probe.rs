@@ -114,7 +114,7 @@ async fn ready(
         return Err(error);
     }
 
-    // Error `NotReady::code` (503): the node is [not ready](../operate/running.md#is-it-ready)
+    // Error `NotReady::code` (503): the node is [not ready](../operate/running.md#readiness-and-health-checks)
     Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
 }
 

@@ -295,8 +295,7 @@ impl<C: Child> Context<C> {
     }
 
     /// How much longer the caller of the message that [`Child::handle`] is handling will wait. Use it as the timeout of
-    /// the calls and queries that the reply needs. `None` for a cast, in any other callback, and for a call from a node of
-    /// protocol 9.
+    /// the calls and queries that the reply needs. `None` for a cast, and in any other callback.
     #[must_use]
     pub fn caller_time_left(&self) -> Option<Duration> {
         let has_deadline = self.call_deadline != Time::ZERO && self.call_deadline != NO_DEADLINE;

@@ -113,5 +113,5 @@ impl PeerWatch {
     }
 }
 
-/// The deadline of a call that has come without one, from a node of the previous release.
+/// The deadline of a call that has come without one.
 pub(crate) const NO_DEADLINE: Time = Time(u64::MAX);

@@ -70,11 +70,6 @@ impl Feed {
         Self { port, follower, source: None, connections: Connections::new(port) }
     }
 
-    /// The node from which the feed fetches.
-    pub(super) fn node(&self) -> Option<&NodeId> {
-        self.source.as_ref().map(|source| &source.pid.node)
-    }
-
     pub(super) fn cursor(&self) -> Option<&Cursor> {
         self.follower.cursor()
     }
@@ -97,13 +92,6 @@ impl Feed {
             .into_iter()
             .flatten()
             .min()
-    }
-
-    /// Notes that the source's node is polled: it answers a fetch at most once, and may lose it.
-    pub(super) fn lapse(&mut self) {
-        if let Some(source) = &mut self.source {
-            source.fetch = Fetch::Lapsed;
-        }
     }
 
     pub(super) fn step(&mut self, now: Time, input: FeedInput, output: &mut FeedOutput) {
@@ -227,10 +215,9 @@ impl Feed {
     }
 
     fn send(&self, requests: Vec<Request>, output: &mut FeedOutput) {
-        if let Some(node) = self.node() {
-            output
-                .requests
-                .extend(requests.into_iter().map(|request| (node.clone(), request)));
+        let Some(source) = &self.source else { return };
+        for request in requests {
+            output.requests.push((source.pid.node.clone(), request));
         }
     }
 }

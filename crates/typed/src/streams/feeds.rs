@@ -6,9 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use process_hub_core::__private::PUSHES_SINCE;
 use process_hub_core::Time;
-use process_hub_core::id::{ChildId, NodeId, Pid};
+use process_hub_core::id::{ChildId, Pid};
 
 use super::feed::{Feed, FeedInput, FeedOutput};
 use super::follow::{Cursor, Follower, Input, InstanceFollower, StoredFollower};
@@ -16,7 +15,7 @@ use super::intake::Intake;
 use super::lock;
 use super::pump::{self, Mail};
 use super::ring::{Chunk, Entry, Reader, Ring};
-use super::wire::{Position, Request, Topic};
+use super::wire::{Position, Topic};
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
@@ -108,14 +107,6 @@ fn open(
     pump::send(hub, Mail::Open(Box::new(OpenFeed { key, feed, ring, check, deadline: None })));
 }
 
-/// Whether both this node and `node` have sessions.
-pub(super) fn pushes(hub: &Hub, node: &NodeId) -> bool {
-    let own = &hub.member().node;
-    let protocols = hub.0.view.protocols();
-    let has_sessions = |node| protocols.get(node).is_some_and(|protocol| *protocol >= PUSHES_SINCE);
-    node == own || has_sessions(own) && has_sessions(node)
-}
-
 pub(super) struct Feeds {
     hub: Hub,
     /// By port.
@@ -176,10 +167,7 @@ impl Feeds {
         let Some(open) = self.open.get_mut(&port) else { return };
         let mut output = FeedOutput::default();
         open.feed.step(now, input, &mut output);
-        queue_requests(&self.hub, &mut self.intake, &mut output.requests);
-        if open.feed.node().is_some_and(|node| self.intake.polls(node)) {
-            open.feed.lapse();
-        }
+        self.intake.queue(output.requests);
         open.ring.add(output.entries, open.feed.cursor());
 
         if output.wants_check
@@ -279,13 +267,6 @@ impl Feeds {
 
         let mut output = FeedOutput::default();
         open.feed.leave(&mut output);
-        queue_requests(&self.hub, &mut self.intake, &mut output.requests);
-    }
-}
-
-fn queue_requests(hub: &Hub, intake: &mut Intake, requests: &mut Vec<(NodeId, Request)>) {
-    for (node, request) in requests.drain(..) {
-        let pushes = pushes(hub, &node);
-        intake.request(node, pushes, request);
+        self.intake.queue(output.requests);
     }
 }

@@ -69,10 +69,8 @@ fn publish(arrivals: &[Arrival]) {
             published = outlet.logs.publish(*now, STREAM_EPOCH, Some(payload(published + 1)));
         }
 
-        match body.clone() {
-            Body::Fetch { topic, after } => outlet.receive_poll(from.clone(), topic, after),
-            Body::Requests(frame) => outlet.receive(*now, &from.node, frame),
-            _ => {}
+        if let Body::Requests(frame) = body {
+            outlet.receive(*now, &from.node, frame.clone());
         }
         outlet.flush(&mut sent);
     }
@@ -92,7 +90,6 @@ fn publish(arrivals: &[Arrival]) {
 fn batches(body: Body) -> Vec<Batch> {
     let published = |push| if let Push::Batch { batch, .. } = push { Some(batch) } else { None };
     match body {
-        Body::Batch(batch) => vec![batch],
         Body::Pushes(frame) => frame.items.into_iter().filter_map(published).collect(),
         _ => Vec::new(),
     }

@@ -10,8 +10,7 @@ use super::wire::{Address, Body, Datagram, Frame, LOGS_PORT, Push, Request};
 /// A node with publishers.
 #[derive(Debug)]
 struct Peer {
-    /// `None` if this node polls it, as protocol 9 does.
-    session: Option<Session>,
+    session: Session,
     /// The ports of the feeds that fetch from it.
     feeds: BTreeSet<u64>,
     requests: VecDeque<Request>,
@@ -35,16 +34,18 @@ impl Intake {
         self.peers.is_empty()
     }
 
-    pub(super) fn polls(&self, node: &NodeId) -> bool {
-        self.peers.get(node).is_some_and(|peer| peer.session.is_none())
+    /// Queues a feed's requests, each for its node.
+    pub(super) fn queue(&mut self, requests: Vec<(NodeId, Request)>) {
+        for (node, request) in requests {
+            self.queue_one(node, request);
+        }
     }
 
-    /// Queues a feed's request. `pushes` says whether the node has sessions.
-    pub(super) fn request(&mut self, node: NodeId, pushes: bool, request: Request) {
+    fn queue_one(&mut self, node: NodeId, request: Request) {
         let peer = self.peers.entry(node).or_insert_with(|| {
             self.last_session = self.last_session.wrapping_add(1);
             Peer {
-                session: pushes.then(|| Session::new(self.last_session)),
+                session: Session::new(self.last_session),
                 feeds: BTreeSet::new(),
                 requests: VecDeque::new(),
             }
@@ -78,16 +79,10 @@ impl Intake {
             .extend(self.peers.remove(node).into_iter().flat_map(|peer| peer.feeds));
     }
 
-    /// Begins again with each node that has gained or lost its sessions.
-    pub(super) fn check_protocols(&mut self, pushes: impl Fn(&NodeId) -> bool) {
-        let changed = self.peers.extract_if(.., |node, peer| peer.session.is_some() != pushes(node));
-        self.orphans.extend(changed.flat_map(|(_, peer)| peer.feeds));
-    }
-
     pub(super) fn tick(&mut self) {
         let ended = self.peers.extract_if(.., |_, peer| {
             let is_unused = peer.feeds.is_empty() && peer.requests.is_empty();
-            is_unused || peer.session.as_mut().is_some_and(|session| session.tick().is_err())
+            is_unused || peer.session.tick().is_err()
         });
         self.orphans.extend(ended.flat_map(|(_, peer)| peer.feeds));
     }
@@ -100,12 +95,6 @@ impl Intake {
     /// Adds all datagrams that are due to `datagrams`.
     pub(super) fn flush(&mut self, datagrams: &mut Vec<(NodeId, Datagram)>) {
         for (node, Peer { session, requests, .. }) in &mut self.peers {
-            let Some(session) = session else {
-                let polls = requests.drain(..).filter_map(Request::into_poll);
-                datagrams.extend(polls.map(|poll| (node.clone(), poll)));
-                continue;
-            };
-
             let mut next_request = || {
                 let request = requests.pop_front()?;
                 let size = request.size();
@@ -119,6 +108,7 @@ impl Intake {
     }
 
     fn session(&mut self, node: &NodeId, id: u64) -> Option<&mut Session> {
-        self.peers.get_mut(node)?.session.as_mut().filter(|session| session.id() == id)
+        let session = &mut self.peers.get_mut(node)?.session;
+        (session.id() == id).then_some(session)
     }
 }

@@ -12,7 +12,7 @@ use process_hub_core::id::NodeId;
 
 use super::logs::Logs;
 use super::seats::Seats;
-use super::session::{MAX_SILENT_TICKS, Session};
+use super::session::Session;
 use super::wire::{Address, Batch, Body, Datagram, Frame, LOGS_PORT, Position, Push, Request, SubscriberId, Topic};
 
 /// A log, and the port of the feed that fetches it.
@@ -22,15 +22,12 @@ type FetchKey = (Topic, u64);
 struct Fetch {
     after: Option<Position>,
     is_due: bool,
-    /// Counted only for a node that polls.
-    silent_ticks: u8,
 }
 
 /// A node with subscribers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Peer {
-    /// `None` for a node that polls, as protocol 9 does. Each of its fetches gets one answer, or expires.
-    session: Option<Session>,
+    session: Session,
     fetches: BTreeMap<FetchKey, Fetch>,
     /// The fetches that may have an answer. Those of single subscribers go first, so that no published event overtakes
     /// an earlier one for a single subscriber.
@@ -40,13 +37,23 @@ struct Peer {
 }
 
 impl Peer {
+    fn new(session: u64) -> Self {
+        Self {
+            session: Session::new(session),
+            fetches: BTreeMap::new(),
+            due_first: VecDeque::new(),
+            due_later: VecDeque::new(),
+            refusals: VecDeque::new(),
+        }
+    }
+
     fn fetch(&mut self, key: FetchKey, after: Option<Position>) {
         let queue = if key.0.is_private() {
             &mut self.due_first
         } else {
             &mut self.due_later
         };
-        let former = self.fetches.insert(key.clone(), Fetch { after, is_due: true, silent_ticks: 0 });
+        let former = self.fetches.insert(key.clone(), Fetch { after, is_due: true });
         if !former.is_some_and(|former| former.is_due) {
             queue.push_back(key);
         }
@@ -126,8 +133,7 @@ impl Outlet {
             }
 
             self.drop_peer(node);
-            let peer = Peer { session: Some(Session::new(id)), ..Peer::default() };
-            self.peers.insert(node.clone(), peer);
+            self.peers.insert(node.clone(), Peer::new(id));
         }
 
         let Some(Ok(requests)) = self.session_of(node).map(|session| session.receive(frame)) else {
@@ -138,16 +144,6 @@ impl Outlet {
         for request in requests {
             self.apply(now, node, request);
         }
-    }
-
-    /// Takes the fetch of a node that polls.
-    pub(super) fn receive_poll(&mut self, from: Address, topic: Topic, after: Option<Position>) {
-        if self.session_of(&from.node).is_some() {
-            self.drop_peer(&from.node);
-        }
-
-        self.logs.touch(&topic);
-        self.peers.entry(from.node).or_default().fetch((topic, from.port), after);
     }
 
     fn apply(&mut self, now: Time, node: &NodeId, request: Request) {
@@ -211,15 +207,7 @@ impl Outlet {
 
         let mut ended = Vec::new();
         for (node, peer) in &mut self.peers {
-            let is_alive = match &mut peer.session {
-                Some(session) => session.tick().is_ok(),
-                None => {
-                    peer.fetches.values_mut().for_each(|fetch| fetch.silent_ticks += 1);
-                    peer.fetches.retain(|_, fetch| fetch.silent_ticks <= MAX_SILENT_TICKS);
-                    !peer.fetches.is_empty()
-                }
-            };
-            if !is_alive {
+            if peer.session.tick().is_err() {
                 ended.push(node.clone());
             }
         }
@@ -240,15 +228,6 @@ impl Outlet {
         }
 
         for (node, Peer { session, fetches, due_first, due_later, refusals }) in &mut self.peers {
-            let Some(session) = session else {
-                while let Some((key, batch)) = next_answer(fetches, due_later, &self.logs) {
-                    fetches.remove(&key);
-                    datagrams.push(Address { node: node.clone(), port: key.1 }.datagram(Body::Batch(batch)));
-                }
-                due_first.clear();
-                continue;
-            };
-
             let mut next_push = || {
                 let push = refusals.pop_front().or_else(|| {
                     let first = next_answer(fetches, due_first, &self.logs);
@@ -265,7 +244,7 @@ impl Outlet {
     }
 
     fn session_of(&mut self, node: &NodeId) -> Option<&mut Session> {
-        self.peers.get_mut(node)?.session.as_mut()
+        self.peers.get_mut(node).map(|peer| &mut peer.session)
     }
 
     /// Forgets a node's fetches. Its subscribers keep their seats for a while, since it may begin another session.

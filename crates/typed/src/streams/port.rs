@@ -107,7 +107,7 @@ pub(crate) fn receive(hub: &Hub, from: NodeId, payload: &Bytes) {
 
 fn handle(hub: &Hub, node: NodeId, datagram: Datagram) {
     let Datagram { from, to, body } = match datagram.body {
-        Body::Fetch { .. } | Body::Batch(_) | Body::Requests(_) | Body::Pushes(_) | Body::Reset { .. } => {
+        Body::Requests(_) | Body::Pushes(_) | Body::Reset { .. } => {
             return pump::send(hub, pump::Mail::Datagram(node, datagram));
         }
         Body::Continued { epoch, by } => return lock(&hub.0.streams.outlet).logs.record_successor(epoch, by),

@@ -12,10 +12,10 @@ use process_hub_core::id::{ChildId, Member, NodeId};
 use tokio::sync::mpsc;
 
 use super::feed::FeedInput;
-use super::feeds::{self, Feeds, OpenFeed};
+use super::feeds::{Feeds, OpenFeed};
 use super::follow::Input;
 use super::session::TICK;
-use super::wire::{Address, Body, Datagram, Position, Push, SubscriberId};
+use super::wire::{Body, Datagram, Position, Push, SubscriberId};
 use super::{lock, port};
 use crate::runtime::BoxFuture;
 use crate::runtime::wait::yield_now;
@@ -202,7 +202,7 @@ impl Pump {
 
     fn handle(&mut self, now: Time, mail: Mail) {
         match mail {
-            Mail::Datagram(node, datagram) => self.receive(now, node, datagram),
+            Mail::Datagram(node, datagram) => self.receive(now, &node, datagram.body),
             Mail::Flush => _ = self.hub.0.streams.pump.is_flush_queued.swap(false, Ordering::AcqRel),
             Mail::RegistryChanged(child) => {
                 if child.is_none() {
@@ -222,15 +222,12 @@ impl Pump {
         }
     }
 
-    fn receive(&mut self, now: Time, node: NodeId, Datagram { from, to, body }: Datagram) {
-        let outlet = &self.hub.0.streams.outlet;
+    fn receive(&mut self, now: Time, node: &NodeId, body: Body) {
         match body {
-            Body::Requests(frame) => lock(outlet).receive(now, &node, frame),
-            Body::Fetch { topic, after } => lock(outlet).receive_poll(Address { node, port: from }, topic, after),
-            Body::Reset { session } => self.feeds.intake.receive_reset(&node, session),
-            Body::Batch(batch) => self.feeds.step(now, to, FeedInput::Follower(Input::Batch(batch))),
+            Body::Requests(frame) => lock(&self.hub.0.streams.outlet).receive(now, node, frame),
+            Body::Reset { session } => self.feeds.intake.receive_reset(node, session),
             Body::Pushes(frame) => {
-                for push in self.feeds.intake.receive(&node, frame) {
+                for push in self.feeds.intake.receive(node, frame) {
                     let (port, input) = match push {
                         Push::Batch { port, batch } => (port, FeedInput::Follower(Input::Batch(batch))),
                         Push::Private { port, epoch, id, batch } => (port, FeedInput::Private { epoch, id, batch }),
@@ -253,7 +250,11 @@ impl Pump {
             self.feeds.intake.end_session(&lost.node);
         }
 
-        self.feeds.intake.check_protocols(|node| feeds::pushes(&self.hub, node));
+        // The first frame of a session may have been dropped while its node was no member.
+        for joined in self.members.iter().filter(|member| !former.contains(member)) {
+            self.feeds.intake.end_session(&joined.node);
+        }
+
         self.feeds.refetch_orphans(now);
     }
 

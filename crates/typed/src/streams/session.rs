@@ -11,7 +11,7 @@ use super::wire::Frame;
 
 /// How often each end sends a frame at least, so that the other end notices a loss.
 pub(super) const TICK: Duration = Duration::from_secs(2);
-/// After this many ticks without a sign of life, a session, a subscriber or a polled fetch has ended. Ticks are counted
+/// After this many ticks without a sign of life, a session or a subscriber has ended. Ticks are counted
 /// instead of time, so that a node does not blame its peers for its own pause.
 pub(super) const MAX_SILENT_TICKS: u8 = 5;
 /// How many frames an end may send beyond those that the other end has acknowledged.

@@ -34,6 +34,10 @@ fn batch(before: Position, count: usize) -> Input {
     Input::Batch(Batch { before, events: events(count), ..Batch::default() })
 }
 
+fn first_frame<T>(session: u64, items: Vec<T>) -> Frame<T> {
+    Frame { session, number: 0, received: 0, items }
+}
+
 fn room() -> Topic {
     Topic::Stored { kind: "room".into(), id: ChildId::new("r").unwrap() }
 }
@@ -284,10 +288,14 @@ fn the_ring_frees_a_chunk_when_its_last_reader_has_read_it_or_gone() {
 
 #[test]
 fn datagrams_keep_their_bytes() {
+    let fetches = vec![
+        Request::Fetch { port: 9, topic: room(), after: Some(at(7, 2)) },
+        Request::Fetch { port: 9, topic: Topic::Instance(Position::start_of(&pid(1)).epoch), after: None },
+    ];
+    let last = Batch { before: at(7, 2), events: events(2), is_last: true, ..Batch::default() };
     let bodies = [
-        Body::Fetch { topic: room(), after: Some(at(7, 2)) },
-        Body::Fetch { topic: Topic::Instance(Position::start_of(&pid(1)).epoch), after: None },
-        Body::Batch(Batch { before: at(7, 2), events: events(2), is_last: true, ..Batch::default() }),
+        Body::Requests(first_frame(1, fetches)),
+        Body::Pushes(first_frame(1, vec![Push::Batch { port: 9, batch: last }])),
         Body::Pull { next: 3, has_room: true },
         Body::Part(Part { number: 3, items: events(1), end: Some(Err("why".to_owned())) }),
         Body::Pending,
@@ -302,7 +310,7 @@ fn datagrams_keep_their_bytes() {
         std::fs::write(path, &bytes).unwrap();
     }
     assert_eq!(std::fs::read(path).unwrap(), bytes);
-    assert_eq!(crate::layer::decode::<[Datagram; 8]>(&bytes).unwrap(), datagrams);
+    assert_eq!(crate::layer::decode::<[Datagram; 7]>(&bytes).unwrap(), datagrams);
 }
 
 #[test]
@@ -346,16 +354,22 @@ fn datagram() -> impl Strategy<Value = Datagram> {
     let number = select(&[0, 0, 1, 1, 2, 3, 5, u64::MAX - 1, u64::MAX]);
     let body = (0..48, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
     let body = body.prop_map(|(kind, epoch, number, count, rare)| match kind {
-        0..6 => Body::Fetch { topic: Topic::Instance(epoch), after: (!rare).then_some(at(epoch, number)) },
-        6..16 => Body::Batch(Batch {
-            before: at(epoch, number),
-            events: events(count),
-            is_last: rare,
-            ..Batch::default()
-        }),
+        0..6 => {
+            let after = (!rare).then_some(at(epoch, number));
+            Body::Requests(first_frame(epoch, vec![Request::Fetch { port: 0, topic: Topic::Instance(epoch), after }]))
+        }
+        6..16 => {
+            let batch = Batch {
+                before: at(epoch, number),
+                events: events(count),
+                is_last: rare,
+                ..Batch::default()
+            };
+            Body::Pushes(first_frame(epoch, vec![Push::Batch { port: 0, batch }]))
+        }
         16..22 => Body::Pull { next: number, has_room: !rare },
         22..28 => Body::Part(Part { number, items: events(count), end: rare.then_some(Ok(())) }),
-        28 => Body::Fetch { topic: room(), after: None },
+        28 => Body::Requests(first_frame(epoch, vec![Request::Fetch { port: 0, topic: room(), after: None }])),
         29 => Body::Pending,
         30 => Body::Cancel,
         31 => Body::Gone,
@@ -378,7 +392,7 @@ fn datagram() -> impl Strategy<Value = Datagram> {
             let events = (0..count as u64).map(|follows| join_private(follows ^ number, b"e")).collect();
             let batch = Batch { before: at(epoch, number), events, ..Batch::default() };
             let push = Push::Private { port: 0, epoch, id: SubscriberId(0), batch };
-            Body::Pushes(Frame { session: epoch, number: 0, received: 0, items: vec![push] })
+            Body::Pushes(first_frame(epoch, vec![push]))
         }
     });
 

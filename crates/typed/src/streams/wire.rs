@@ -110,12 +110,6 @@ pub(super) struct Datagram {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Body {
-    /// Protocol 9's form of [`Request::Fetch`]. It gets one [`Body::Batch`], and must be repeated until then.
-    Fetch {
-        topic: Topic,
-        after: Option<Position>,
-    },
-    Batch(Batch),
     /// Acknowledges the parts of a reply before `next`, and asks for that part if the receiver has room.
     Pull {
         next: u64,
@@ -128,7 +122,7 @@ pub(super) enum Body {
     Cancel,
     /// The sender of a reply has ended.
     Gone,
-    /// A move has cut the reply off. A node of protocol 9 cannot read this, and gets `Gone` for its next pull.
+    /// A move has cut the reply off.
     Moved,
     /// The instance `by` has inherited the events of the instance with this epoch.
     Continued {
@@ -191,16 +185,6 @@ impl Request {
             Self::Depart { .. } => 0,
         };
         ITEM_OVERHEAD + payload
-    }
-
-    /// The form of this request in protocol 9, which knows no single subscribers, and lets fetches expire.
-    pub(super) fn into_poll(self) -> Option<Datagram> {
-        match self {
-            Self::Fetch { port, topic, after } if !topic.is_private() => {
-                Some(Datagram { from: port, to: LOGS_PORT, body: Body::Fetch { topic, after } })
-            }
-            _ => None,
-        }
     }
 }
 

@@ -9,7 +9,7 @@ use process_hub_typed::testing::TestChild;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::support::{Network, TestRuntime, cluster_of, config, node, options, until};
+use crate::support::{Network, cluster_of, config, until};
 
 const MS: Duration = Duration::from_millis(1);
 const S: Duration = Duration::from_secs(1);
@@ -188,28 +188,6 @@ async fn a_handler_reads_the_time_that_its_caller_has_left() {
 
         let left = desk.with_timeout(Duration::MAX).call(Ask::MillisLeft).await.unwrap();
         assert!(left > u64::from(u32::MAX), "{left}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_call_from_the_previous_protocol_has_no_deadline() {
-    let network = Network::default();
-    let host = node(&network, "n1", &[]).await;
-    let hub = host.hub(config()).child::<Desk>().start().await.unwrap();
-    hub.get_or_start::<Desk>("d", ()).await.unwrap();
-
-    let mut options = options("n2", &["n1"]);
-    options.max_protocol = 9;
-    let old = process_hub_typed::start(options, TestRuntime::current(), network)
-        .await
-        .unwrap();
-    let old_hub = old.hub(config()).child::<Desk>().start().await.unwrap();
-    sleep(5 * S).await;
-
-    let is_here = hub.child_ref::<Desk>("d").unwrap().pid().unwrap().node == host.member().node;
-    let desk = if is_here { old_hub } else { hub }.child_ref::<Desk>("d").unwrap();
-    for _ in 0..3 {
-        assert_eq!(desk.call(Ask::MillisLeft).await, Ok(u64::MAX));
     }
 }
 

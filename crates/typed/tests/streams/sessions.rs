@@ -1,4 +1,4 @@
-//! What subscriptions cost between two nodes, and nodes of the previous protocol.
+//! What subscriptions cost between two nodes.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use process_hub_typed::{NodeHandle, Subscription};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
-use crate::streams::moving_subscriptions::{Nodes, Ticker, drain, move_on, swaps};
-use crate::support::{Network, TestRuntime, id, options, until};
+use crate::streams::moving_subscriptions::{Nodes, Ticker, drain, swaps};
+use crate::support::{Network, node, until};
 
 /// Counts the events of the ticker `t`.
 #[derive(Default, Serialize, Deserialize)]
@@ -46,20 +46,16 @@ impl Child for Tally {
     }
 }
 
-async fn cluster(network: &Network, max_protocols: &[u16]) -> Nodes {
+async fn cluster(network: &Network, size: usize) -> Nodes {
     let [hot, _] = swaps();
     let mut nodes = Nodes::new();
-    for (number, max_protocol) in (1..).zip(max_protocols) {
-        let mut options = options(&format!("n{number}"), &["n1"]);
-        options.max_protocol = *max_protocol;
-        let node = process_hub_typed::start(options, TestRuntime::current(), network.clone())
-            .await
-            .unwrap();
+    for number in 1..=size {
+        let node = node(network, &format!("n{number}"), &["n1"]).await;
         let hub = node.hub(hot.clone()).child::<Ticker>().child::<Tally>().start().await.unwrap();
         nodes.push((node, hub));
     }
 
-    let is_ready = |hub: &Hub| hub.readiness().is_ok() && hub.members().len() == max_protocols.len();
+    let is_ready = |hub: &Hub| hub.readiness().is_ok() && hub.members().len() == size;
     until("all are ready", || nodes.iter().all(|(_, hub)| is_ready(hub))).await;
     nodes
 }
@@ -93,7 +89,7 @@ async fn remote_tickers(nodes: &Nodes, count: usize) -> (Vec<ChildRef<Ticker>>, 
 
 #[tokio::test(start_paused = true)]
 async fn quiet_subscriptions_cost_nothing_and_events_share_their_frames() {
-    let nodes = cluster(&slow(), &[10, 10]).await;
+    let nodes = cluster(&slow(), 2).await;
     let (tickers, mut subscriptions) = remote_tickers(&nodes, 600).await;
     for (node, _) in &nodes {
         let (frames, bytes) = traffic(node, async {}).await;
@@ -110,7 +106,7 @@ async fn quiet_subscriptions_cost_nothing_and_events_share_their_frames() {
 #[tokio::test(start_paused = true)]
 async fn subscriptions_outlast_a_broken_link_without_a_gap() {
     let network = slow();
-    let nodes = cluster(&network, &[10, 10]).await;
+    let nodes = cluster(&network, 2).await;
     let (tickers, mut subscriptions) = remote_tickers(&nodes, 20).await;
 
     network.inject(vec![0xff; 64]);
@@ -126,7 +122,7 @@ async fn subscriptions_outlast_a_broken_link_without_a_gap() {
 
 #[tokio::test(start_paused = true)]
 async fn children_that_have_moved_share_their_nodes_feed_again() {
-    let nodes = cluster(&slow(), &[10, 10, 10]).await;
+    let nodes = cluster(&slow(), 3).await;
     let ticker = nodes[0].1.get_or_start::<Ticker>("t", None).await.unwrap();
     let starts = (0..300).map(|number| nodes[0].1.get_or_start::<Tally>(format!("c{number}"), ()));
     let tallies = try_join_all(starts).await.unwrap();
@@ -150,29 +146,4 @@ async fn children_that_have_moved_share_their_nodes_feed_again() {
     for tally in tallies {
         assert_eq!(tally.call(()).await.unwrap(), (1_100, 1));
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_of_the_previous_protocol_is_served_and_followed() {
-    let nodes = cluster(&slow(), &[10, 9, 10]).await;
-    let ticker = nodes[0].1.get_or_start::<Ticker>("t", None).await.unwrap();
-    let tally = nodes[0].1.get_or_start::<Tally>("c", ()).await.unwrap();
-    until("all find the ticker", || nodes.iter().all(|(_, hub)| hub.child(&id("t")).pid().is_some())).await;
-
-    let mut subscriptions = Vec::new();
-    for (_, hub) in &nodes {
-        subscriptions.push(hub.child_ref::<Ticker>("t").unwrap().subscribe().await.unwrap());
-    }
-    for _ in 0..6 {
-        // Longer than a fetch of that protocol lasts.
-        sleep(Duration::from_secs(20)).await;
-        ticker.call(2).await.unwrap();
-        assert!(move_on(&nodes, "t").await && move_on(&nodes, "c").await);
-        ticker.call(1).await.unwrap();
-    }
-
-    for subscription in &mut subscriptions {
-        assert_eq!(drain(subscription).await, Vec::from_iter(1..=18));
-    }
-    assert_eq!(tally.call(()).await.unwrap(), (18, 1));
 }

@@ -53,14 +53,6 @@ fn old_shop() -> String {
 /// Starts a node, and waits until its own gateway answers.
 async fn start(shop: &Shop, nodes: &mut [Process], at: usize, program: &str) {
     println!("n{at} starts as {program}");
-
-    // The old shop has the public cookie, and no flag for it.
-    nodes[at].flags.retain(|flag| !flag.starts_with("--cookie-file"));
-    if program == SHOP {
-        let file = nodes[at].dir.join("public-cookie");
-        std::fs::write(&file, process_hub::tcp::DEVELOPMENT_COOKIE).unwrap();
-        nodes[at].flags.push(format!("--cookie-file={}", file.display()));
-    }
     nodes[at].start(program);
 
     let item = Client::new([&shop.gateways[at]], TOKEN).unwrap().child("item", "tea");

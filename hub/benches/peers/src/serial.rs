@@ -11,7 +11,7 @@ use std::task::Waker;
 use cpu_time::ThreadTime;
 use process_hub::core::Time;
 use process_hub::{Cookie, NodeHandle, NodeOptions, Runtime};
-use process_hub_tcp::{DEVELOPMENT_COOKIE, Tcp, Tokio};
+use process_hub_tcp::{Tcp, Tokio};
 
 use crate::calls::{make, pair};
 use crate::process::ask;
@@ -21,9 +21,8 @@ use crate::{Result, report};
 const CALLERS: usize = 256;
 const CALLS: usize = 1_000 * CALLERS;
 
-/// Parts of the type names of the driver's, the writers' and the readers' futures. The first match counts. The
-/// previous release has its readers in `session`.
-const TASKS: [&[&str]; 3] = [&["Movable::"], &["Writer::run"], &["::serve_inbound<", "::dial::dial", "::session::"]];
+/// Parts of the type names of the driver's, the writers' and the readers' futures. The first match counts.
+const TASKS: [&[&str]; 3] = [&["Movable::"], &["Writer::run"], &["::serve_inbound<", "::dial::dial"]];
 /// The processor time of each of [`TASKS`] in this process, in nanoseconds.
 static USED: [AtomicU64; 3] = [const { AtomicU64::new(0) }; 3];
 
@@ -70,7 +69,7 @@ impl Runtime for Timed {
 /// Starts a node whose tasks are timed. A node without `join` only calls.
 pub async fn node(name: &str, join: Option<&str>) -> Result<NodeHandle> {
     let mut options = NodeOptions::new(name.parse()?, "127.0.0.1:0");
-    options.cookies = vec![Cookie::new(DEVELOPMENT_COOKIE)?];
+    options.cookies = vec![Cookie::new("the cookie of this benchmark, on loopback only")?];
     match join {
         Some(addr) => options.join = vec![addr.into()],
         None => options.weight = 0,

@@ -191,17 +191,6 @@ impl Saver {
                 runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
             }
         }
-
-        // With time left, leave one snapshot without changes, which the previous release reads too.
-        for (id, kept) in self.hubs.iter_mut() {
-            let Some(hub) = node.hub(id) else { continue };
-            if kept.last_saving.take().is_some_and(|last| last.is_change()) {
-                kept.fingerprint = None;
-            }
-            while runtime.now() < until && !kept.try_flush(hub, &self.store, runtime.now()) {
-                runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
-            }
-        }
     }
 }
 
