@@ -35,18 +35,6 @@ fn manual() -> Vec<String> {
 }
 
 #[test]
-fn the_tutorial_shows_its_example() {
-    // Skip the example's header comment, which the tutorial does not show.
-    let (_, code) = include_str!("../../../hub/tests/manual/examples/scores.rs")
-        .split_once("\n\n")
-        .unwrap();
-    assert!(
-        read("docs/start/tutorial.md").contains(code),
-        "docs/start/tutorial.md differs from hub/tests/manual/examples/scores.rs"
-    );
-}
-
-#[test]
 fn the_other_tutorials_show_tested_code() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
     let blocks = |page| -> Vec<String> {

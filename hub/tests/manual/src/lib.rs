@@ -28,6 +28,7 @@ mod pages {
         hooks = "docs/children/hooks.md",
         monitors = "docs/children/monitors.md",
         recipe_calls = "docs/children/recipe-calls.md",
+        recipe_device = "docs/durable/recipe-device.md",
         recipe_payment = "docs/durable/recipe-payment.md",
         recipe_release = "docs/durable/recipe-release.md",
         recipe_reservation = "docs/durable/recipe-reservation.md",

@@ -6,6 +6,9 @@ fn the_front_pages_print_the_whole_program() {
     assert!(include_str!("../../../../README.md").contains(code), "README.md differs from game.rs");
     assert!(include_str!("../../../README.md").contains(code), "hub/README.md differs from game.rs");
     assert!(include_str!("../../../src/guide.md").contains(code), "hub/src/guide.md differs from game.rs");
+
+    let tutorial = include_str!("../../../../docs/start/tutorial.md");
+    assert!(tutorial.contains(code), "docs/start/tutorial.md differs from game.rs");
 }
 
 #[cfg(unix)]
