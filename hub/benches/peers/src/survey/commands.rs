@@ -100,7 +100,7 @@ impl Node {
         Ok(command.arg("--token-file").arg(&self.secret_file).output()?)
     }
 
-    /// Runs a command that must succeed, and returns what it prints.
+    /// Runs a command that must succeed, and returns its output.
     fn run(&self, arguments: &[&str]) -> Result<String> {
         let output = self.output(arguments)?;
         if !output.status.success() {

@@ -184,7 +184,7 @@ pub async fn kameo(run: Run) -> Result<()> {
     time_casts(run, "tcp-cast", write_window).await
 }
 
-/// Tells the actor each frame of a connection.
+/// Sends each frame of a connection to the actor.
 async fn forward(stream: TcpStream, actor: ActorRef<Peer>) -> Result<()> {
     let mut stream = BufReader::new(stream);
     loop {
