@@ -16,10 +16,13 @@ use process_hub_core::{Hub, Time};
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
+use crate::world::log::warnings_during;
+
 const FIXTURE: &[u8] = include_bytes!("../data/appended-changes.phsaved");
 
 /// Four such children fill a part.
 const LARGE: usize = 60 << 10;
+const SECTOR: usize = 512;
 
 /// A hub with its file.
 struct Saved {
@@ -199,6 +202,69 @@ fn a_crash_at_any_byte_loses_no_finished_change() {
         let zeroed = [&file[..cut], &vec![0; end - cut]].concat();
         let expected = if file.starts_with(&zeroed) { next } else { finished };
         assert_eq!(restored(&zeroed).children(), *expected, "zeros from {cut}");
+    }
+}
+
+/// A list whose first change begins `offset` bytes into a sector, with its length and children before that change.
+fn with_a_change_at(offset: usize) -> (Saved, Save) {
+    let list = |padding| {
+        let mut saved = Saved::new(7, Vec::new());
+        saved.start(0..5, LARGE);
+        saved.start([5], SECTOR + padding);
+        saved.save();
+        saved
+    };
+    let mut saved = list((offset + SECTOR - list(0).file.len() % SECTOR) % SECTOR);
+    let before = (saved.file.len(), saved.children());
+    assert_eq!(before.0 % SECTOR, offset);
+
+    saved.start([6], 3 * SECTOR);
+    assert!(saved.save());
+    (saved, before)
+}
+
+/// Before a sync, sectors reach the disk in any order.
+#[test]
+fn a_crash_may_lose_any_sectors_of_the_last_change() {
+    for offset in [0, 100].into_iter().chain(SECTOR - 21..SECTOR) {
+        let (saved, (begin, finished)) = with_a_change_at(offset);
+        for lost in 1..8 {
+            let mut file = saved.file.clone();
+            for (at, byte) in file.iter_mut().enumerate().skip(begin) {
+                if lost >> (at / SECTOR - begin / SECTOR) & 1 == 1 {
+                    *byte = 0;
+                }
+            }
+            assert_eq!(restored(&file).children(), finished, "at {offset}, without the sectors {lost:03b}");
+        }
+    }
+}
+
+#[test]
+fn a_lost_sector_before_an_intact_change_is_an_error() {
+    let (mut saved, (begin, _)) = with_a_change_at(100);
+    saved.stop(6);
+    assert!(saved.save());
+
+    saved.file[begin..begin.next_multiple_of(SECTOR)].fill(0);
+    assert!(files::read_children(&saved.file).is_err());
+}
+
+#[test]
+fn a_dropped_tail_is_logged() {
+    let log_of = |file: &[u8]| warnings_during(|| drop(files::read_children(file).unwrap()));
+    let mut saved = Saved::new(7, Vec::new());
+    saved.start(0..12, LARGE);
+    saved.save();
+    let whole = saved.file.len();
+    saved.start(12..20, LARGE);
+    assert!(saved.save());
+    assert_eq!(log_of(&saved.file), "");
+
+    // The second cut leaves an intact change of the unfinished save.
+    for cut in [whole + 1, saved.file.len() - LARGE] {
+        let log = log_of(&saved.file[..cut]);
+        assert!(log.contains(&format!("hub=demo at={whole} bytes={}", cut - whole)), "{log}");
     }
 }
 

@@ -31,6 +31,11 @@ pub(crate) struct Change {
     pub(crate) is_last: bool,
 }
 
+/// Whether `part` is the last change of its save.
+pub(super) fn ends_save(part: &SavedPart) -> bool {
+    part.change.as_ref().is_some_and(|change| change.is_last)
+}
+
 /// A start, or a value that is attached to one.
 enum Item {
     Start(WireEntry),
@@ -71,7 +76,6 @@ impl Item {
 #[must_use]
 pub fn apply_changes(mut parts: Vec<SavedPart>) -> Vec<SavedPart> {
     let mut changes = parts.split_off(parts.iter().take_while(|part| !part.is_change()).count());
-    let ends_save = |part: &SavedPart| part.change.as_ref().is_some_and(|change| change.is_last);
     let Some(last) = changes.iter().rposition(ends_save) else { return parts };
     changes.truncate(last + 1);
 

@@ -11,9 +11,11 @@ use alloc::vec::Vec;
 
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::changes::ends_save;
 use super::{SavedPart, SavedState, apply_changes};
 use crate::id::HubId;
 use crate::util::hash::stable_hash;
+use crate::util::log;
 use crate::wire::{DecodeError, EncodeError};
 
 /// The extension of the file with a hub's declared children.
@@ -33,6 +35,8 @@ pub const STATE_VERSION: u8 = 1;
 /// The prefix of a change has these bytes, and then the length of the block's body with all bits inverted.
 const CHANGE_MAGIC: &[u8; 4] = b"PHCH";
 const CHANGE_PREFIX_LEN: usize = 8;
+/// The smallest unit that a disk writes whole or not at all.
+const SECTOR_LEN: usize = 512;
 
 /// The size of a block's header in bytes: the length and the checksum.
 const HEADER_LEN: usize = 12;
@@ -147,25 +151,54 @@ pub fn write_part(part: &SavedPart, out: &mut Vec<u8>) -> Result<(), EncodeError
 fn read_change(bytes: &[u8], at: usize) -> Result<Option<(&[u8], usize)>, BadBlock> {
     // A file system may extend the file before it writes the data.
     let written = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
-    let rest = bytes.get(at..written).unwrap_or_default();
-    if !rest.starts_with(CHANGE_MAGIC) && !CHANGE_MAGIC.starts_with(rest) {
-        return Err(BadBlock::Damaged("something comes after the last part"));
-    }
+    let length = match change_length(bytes.get(at..written).unwrap_or_default()) {
+        Ok(length) => length,
+        Err(BadBlock::Torn) => return Ok(None),
+        // Each change is synced before the next one is written, so only the last can lack a sector.
+        Err(_) if has_lost_its_prefix(bytes, at) && !has_intact_change(&bytes[at..]) => return Ok(None),
+        Err(bad) => return Err(bad),
+    };
 
-    let [_, inverted, length, ..] = rest.as_chunks().0 else { return Ok(None) };
-    let length = u32::from_le_bytes(*length);
-    if length != !u32::from_le_bytes(*inverted) {
-        return Err(BadBlock::Damaged("its length is impossible"));
-    }
-
-    let end = (at + CHANGE_PREFIX_LEN + HEADER_LEN).saturating_add(length as usize);
+    let end = (at + CHANGE_PREFIX_LEN + HEADER_LEN).saturating_add(length);
     match read_block(bytes, at + CHANGE_PREFIX_LEN) {
         Err(_) if end >= written => Ok(None),
         block => block,
     }
 }
 
+/// The length of the body of the change with which `bytes` begin.
+fn change_length(bytes: &[u8]) -> Result<usize, BadBlock> {
+    if !bytes.starts_with(CHANGE_MAGIC) && !CHANGE_MAGIC.starts_with(bytes) {
+        return Err(BadBlock::Damaged("something comes after the last part"));
+    }
+
+    let [_, inverted, length, ..] = bytes.as_chunks().0 else { return Err(BadBlock::Torn) };
+    let length = u32::from_le_bytes(*length);
+    if length != !u32::from_le_bytes(*inverted) {
+        return Err(BadBlock::Damaged("its length is impossible"));
+    }
+
+    Ok(length as usize)
+}
+
+/// Whether a sector with the prefix or the length of the change at `at` was never written. Until a sync, sectors reach
+/// the disk in any order, so later ones may be there.
+fn has_lost_its_prefix(bytes: &[u8], at: usize) -> bool {
+    let last_of_length = at + CHANGE_PREFIX_LEN + size_of::<u32>() - 1;
+    [at, last_of_length].into_iter().any(|inside| {
+        let sector = inside - inside % SECTOR_LEN;
+        let appended = bytes.get(sector.max(at)..sector + SECTOR_LEN);
+        appended.is_some_and(|appended| appended.iter().all(|byte| *byte == 0))
+    })
+}
+
+/// Whether an intact change begins anywhere in `bytes`.
+fn has_intact_change(bytes: &[u8]) -> bool {
+    (0..bytes.len()).any(|at| change_length(&bytes[at..]).is_ok() && read_block(bytes, at + CHANGE_PREFIX_LEN).is_ok())
+}
+
 /// Reads a file of children: the cluster's name, and at least one part. The parts include the appended changes.
+/// A save that a crash has cut short is dropped, with a warning in the log.
 ///
 /// # Errors
 /// When the file is damaged, incomplete or in an unknown format.
@@ -191,14 +224,27 @@ pub fn read_children(bytes: &[u8]) -> Result<(String, Vec<SavedPart>), BadFile<[
         at = next;
     }
 
+    let mut saved_until = at;
     while let Some((body, next)) = read_change(bytes, at).map_err(|bad| BadFile::Block(at, bad))? {
         let change = SavedPart::decode(body).map_err(|error| BadFile::Unreadable(at, error))?;
         if !change.is_change() || change.hub != parts[0].hub {
             return Err(BadFile::Block(at, BadBlock::Damaged("it is no change of this list")));
         }
 
+        if ends_save(&change) {
+            saved_until = next;
+        }
         parts.push(change);
         at = next;
+    }
+
+    if saved_until < bytes.len() {
+        log::warn!(
+            hub = %parts[0].hub,
+            at = saved_until,
+            bytes = bytes.len() - saved_until,
+            "dropping the end of the hub's file: a crash or a failed write has cut its last save short"
+        );
     }
 
     Ok((String::from_utf8_lossy(cluster).into_owned(), apply_changes(parts)))
