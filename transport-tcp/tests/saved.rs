@@ -67,3 +67,39 @@ async fn changes_are_appended_and_survive_a_crash_and_a_stop_leaves_a_whole_list
     assert!(!is_declared(0) && (1..=CHILDREN).all(is_declared));
     node.shutdown().await;
 }
+
+/// rsync renames a copy over the file, and `cp` writes into it.
+#[cfg(unix)]
+#[tokio::test]
+async fn a_save_that_succeeds_is_in_the_file_although_a_copy_has_replaced_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, hub) = open(dir.path()).await;
+    hub.start_children((0..CHILDREN).map(spec)).await.unwrap();
+    let save = async || {
+        // The save that finds the copy may fail.
+        if hub.save(Duration::from_mins(2)).await.is_err() {
+            hub.save(Duration::from_mins(2)).await.unwrap();
+        }
+    };
+    save().await;
+
+    let file = file_in(dir.path());
+    let saved_children = || {
+        let parts = process_hub::saved::SavedFile::read(&fs::read(&file).unwrap()).unwrap().parts;
+        parts.iter().map(|part| part.len()).sum::<usize>()
+    };
+    let old = fs::read(&file).unwrap();
+
+    let copy = dir.path().join("copy");
+    fs::copy(&file, &copy).unwrap();
+    fs::rename(&copy, &file).unwrap();
+    hub.start_children([spec(CHILDREN)]).await.unwrap();
+    save().await;
+    assert_eq!(saved_children(), CHILDREN + 1);
+
+    fs::write(&file, old).unwrap();
+    hub.start_children([spec(CHILDREN + 1)]).await.unwrap();
+    save().await;
+    assert_eq!(saved_children(), CHILDREN + 2);
+    node.shutdown().await;
+}

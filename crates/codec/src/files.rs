@@ -4,8 +4,8 @@
 //! Typed and embedded nodes share this code. It stands here because the core does no I/O, and neither kind of node
 //! should compile the other's driver.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
-use std::io;
+use std::fs::{self, DirBuilder, File, Metadata, OpenOptions, TryLockError};
+use std::io::{self, Seek};
 use std::path::{Path, PathBuf};
 
 /// The extension that is appended to a file's name while its replacement is being written.
@@ -72,6 +72,30 @@ pub fn commit(file: &File, path: &Path) -> io::Result<()> {
     file.sync_all()?;
     fs::rename(temp_path(path), path)?;
     holder(path).map_or(Ok(()), sync_dir)
+}
+
+/// Checks that `path` still names `file`, and ends where the next write to `file` begins. An open file takes writes even
+/// after another program has removed it, renamed a copy over it, or written into it.
+pub fn check_appendable(mut file: &File, path: &Path) -> io::Result<()> {
+    let found = fs::metadata(path)?;
+    if found.len() == file.stream_position()? && is_same_file(&found, &file.metadata()?) {
+        Ok(())
+    } else {
+        Err(io::Error::other(format!("another program has replaced {}", path.display())))
+    }
+}
+
+#[cfg(unix)]
+fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    use std::os::unix::fs::MetadataExt;
+
+    (one.dev(), one.ino()) == (other.dev(), other.ino())
+}
+
+/// The standard library has no identity of a file here. But a copy does not grow with the file.
+#[cfg(not(unix))]
+fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    one.len() == other.len()
 }
 
 /// The directory that has the entry of `path`. The outermost parent of a relative path is the working directory.

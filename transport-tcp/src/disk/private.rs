@@ -1,7 +1,7 @@
 //! Creates and replaces files that only their owner can access, with the same code as an embedded node.
 
 pub(crate) use process_hub_codec::__private::files::{
-    Lock, TEMP_SUFFIX, commit, create, create_dir, create_synced_dir, replace, temp_path,
+    Lock, TEMP_SUFFIX, check_appendable, commit, create, create_dir, create_synced_dir, replace, temp_path,
 };
 
 #[cfg(all(test, unix))]

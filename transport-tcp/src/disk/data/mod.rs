@@ -354,14 +354,13 @@ impl Writer {
 
         // If an earlier part of this save failed, there is no open file: drop the remaining parts.
         let Some(file) = self.files.get_mut(hub) else { return Ok(()) };
-        file.part(part)?;
-
         let path = self.dir.join(name(hub));
         if part.is_change() {
-            file.get_ref().sync_data()?;
-            // A file that was removed still takes writes.
-            fs::metadata(path)?;
-        } else if part.is_last() {
+            return append(file, part, &path);
+        }
+
+        file.part(part)?;
+        if part.is_last() {
             private::commit(file.get_ref(), &path)?;
         }
         Ok(())
@@ -371,6 +370,16 @@ impl Writer {
     fn temp_path(&self, hub: &HubId) -> PathBuf {
         private::temp_path(&self.dir.join(name(hub)))
     }
+}
+
+/// Appends a change to the file at `path`, and syncs it.
+fn append(file: &mut SavedWriter<File>, change: &SavedPart, path: &Path) -> io::Result<()> {
+    // The write would hide that the file has been shortened.
+    private::check_appendable(file.get_ref(), path)?;
+
+    file.part(change)?;
+    file.get_ref().sync_data()?;
+    private::check_appendable(file.get_ref(), path)
 }
 
 /// The name of the file with a hub's declared children.
