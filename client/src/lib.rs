@@ -77,10 +77,14 @@ fn checked_key(key: &str) -> Result<&str, Error> {
     }
 }
 
+fn needs_tls(gateways: &[Url]) -> bool {
+    gateways.iter().any(|url| url.scheme() == "https")
+}
+
 /// A configuration that trusts these authorities, or else the system's.
-fn tls(authorities: Option<RootCertStore>) -> Result<ClientConfig, Error> {
+fn tls(gateways: &[Url], authorities: Option<RootCertStore>) -> Result<ClientConfig, Error> {
     let failed = |error: rustls::Error| Error::invalid(format!("TLS cannot be set up: {error}"));
-    let provider = process_hub_tls::provider().map_err(Error::invalid)?;
+    let provider = process_hub_tls::client_provider(needs_tls(gateways)).map_err(Error::invalid)?;
     let builder = ClientConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().map_err(failed)?;
 
@@ -91,7 +95,7 @@ fn tls(authorities: Option<RootCertStore>) -> Result<ClientConfig, Error> {
     Ok(builder.with_no_client_auth())
 }
 
-fn http(authorities: Option<RootCertStore>) -> Result<reqwest::Client, Error> {
+fn http(gateways: &[Url], authorities: Option<RootCertStore>) -> Result<reqwest::Client, Error> {
     // An event stream has a sign of life every 5 s, and a gateway gives up on a call after 15 s.
     let builder = reqwest::Client::builder()
         .read_timeout(Duration::from_secs(20))
@@ -99,7 +103,7 @@ fn http(authorities: Option<RootCertStore>) -> Result<reqwest::Client, Error> {
     let builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none());
 
     builder
-        .tls_backend_preconfigured(tls(authorities)?)
+        .tls_backend_preconfigured(tls(gateways, authorities)?)
         .build()
         .map_err(|error| Error::invalid(format!("TLS cannot be set up: {}", error::with_causes(&error))))
 }
@@ -127,8 +131,8 @@ impl Client {
         authorization.set_sensitive(true);
 
         // A system without authorities trusts none, until `with_authorities` names some.
-        let http = http(gateways.iter().all(|url| url.scheme() == "http").then(RootCertStore::empty))
-            .or_else(|_| http(Some(RootCertStore::empty())))?;
+        let http = http(&gateways, (!needs_tls(&gateways)).then(RootCertStore::empty))
+            .or_else(|_| http(&gateways, Some(RootCertStore::empty())))?;
         Ok(Self {
             http,
             gateways,
@@ -151,7 +155,7 @@ impl Client {
         for certificate in process_hub_tls::pem::certificates(pem).map_err(|cause| unreadable(&cause))? {
             authorities.add(certificate).map_err(|error| unreadable(&error))?;
         }
-        Ok(Self { http: http(Some(authorities))?, ..self })
+        Ok(Self { http: http(&self.gateways, Some(authorities))?, ..self })
     }
 
     /// Sets for how long a request is repeated. The default and the maximum are 30 s.

@@ -15,7 +15,7 @@ pub use crate::node::links::survey::Survey;
 #[cfg(any(test, feature = "buggify"))]
 pub use crate::placement::Grant;
 pub use crate::util::invariant::CHECKS_INVARIANTS;
-pub use crate::util::{causes, compact, log, log_backoff};
+pub use crate::util::{causes, compact, duration, log, log_backoff};
 pub use crate::wire::version::PUSHES_SINCE;
 
 /// The choice among a name's addresses.

@@ -213,12 +213,13 @@ fn parse_errors_suggest_a_remedy() {
         (
             "synchronization",
             "gossip:sync_interval=15",
-            "`15` is not a duration: write it as 10s, 500ms, 2m or 1h",
+            "`15` is not a duration: write it as 10s, 500ms, 1.5s, 1m30s, 6h or 2d",
         ),
         ("partition", "static:half", "quorum_size: `half` is not a whole number"),
         ("partition", "majority", "add the number of nodes, as in majority:3"),
         ("partition", "majority:track_max_size=false", "add the number of nodes"),
         ("stop_timeout", "-1s", "is not a duration"),
+        ("stop_timeout", "2M", "is not a duration"),
         ("stop_timeout", "99999999999999h", "is not a duration"),
         ("colour", "red", "there is no such option: use distribution, redundancy"),
     ] {
@@ -230,4 +231,15 @@ fn parse_errors_suggest_a_remedy() {
     let mut config = config();
     config.set("partition", "static").unwrap();
     assert!(config.check().unwrap_err().to_string().contains("partition.quorum_size = 0"));
+}
+
+/// Disks and older nodes get the printed form, which has one unit.
+#[test]
+fn a_duration_with_several_units_is_printed_with_one() {
+    let mut config = config();
+    config.set("lease", "1m30s").unwrap();
+    config.set("synchronization", "gossip:sync_interval=1m 30s").unwrap();
+
+    assert_eq!(config.lease, Duration::from_secs(90));
+    assert!(config.synchronization.to_string().contains("sync_interval=90s"), "{}", config.synchronization);
 }

@@ -2,20 +2,9 @@
 
 use std::time::Duration;
 
-const DAY: Duration = Duration::from_secs(86_400);
+pub(crate) use process_hub_core::__private::duration::parse as with_unit;
 
-/// Reads numbers with units, such as `1m30s`.
-pub(crate) fn with_unit(text: &str) -> Result<Duration, String> {
-    // A stored configuration may have `.5s`.
-    let zero = if text.trim_start().starts_with('.') { "0" } else { "" };
-    let whole = format!("{zero}{}", text.trim());
-
-    // A longer time would overflow the clock.
-    let span = humantime::parse_duration(&whole)
-        .ok()
-        .filter(|span| u64::try_from(span.as_nanos()).is_ok());
-    span.ok_or_else(|| format!("`{text}` is not a duration: write it as 500ms, 1.5s, 1m30s, 6h or 2d"))
-}
+const DAY: Duration = Duration::from_hours(24);
 
 /// A bare number counts seconds.
 pub(super) fn seconds(text: &str) -> Result<Duration, String> {
@@ -52,19 +41,13 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read_as_go_and_systemd_write_them() {
-        for (text, seconds) in
-            [("1m30s", 90), ("2m0s", 120), ("5min", 300), ("1h 30min", 5_400), ("0.1h", 360), (".5m", 30)]
-        {
-            assert_eq!(with_unit(text), Ok(Duration::from_secs(seconds)), "{text}");
-        }
+    fn a_bare_number_has_the_unit_of_its_flag() {
+        assert_eq!((seconds("7"), millis("7"), days("7")), (Ok(Duration::from_secs(7)), Ok(7), Ok(7)));
+        assert!(with_unit("7").unwrap_err().contains("write it as"));
     }
 
     #[test]
-    fn a_bare_number_has_the_unit_of_its_flag() {
-        assert_eq!((seconds("7"), millis("7"), days("7")), (Ok(Duration::from_secs(7)), Ok(7), Ok(7)));
-        for text in ["7", "", "d", "-1s", "1,5s", "1hd", "99999999999d"] {
-            assert!(with_unit(text).unwrap_err().contains("write it as"), "{text}");
-        }
+    fn months_are_refused() {
+        assert!(seconds("2M").is_err() && millis("2M").is_err());
     }
 }

@@ -5,10 +5,12 @@ mod cert_identity;
 
 use std::time::Duration;
 
+use process_hub_core::config::HubConfig;
 use process_hub_tcp::{Tls, TlsFiles, Tokio};
 use process_hub_typed::conformance;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
+use tokio_rustls::rustls::crypto::CryptoProvider;
 
 use crate::support::certificates::Certificates;
 use crate::support::cluster::{add, agreed, meet, sees, start_counters};
@@ -52,6 +54,34 @@ fn tls_cluster_survives_a_node_loss() {
     n3.kill();
     meet(&[&n1, &n2]);
     agreed(&[&n1, &n2], 60);
+}
+
+/// The program installs `ring`, and this process installs nothing.
+#[test]
+fn a_node_with_the_default_provider_shares_a_hub_with_the_program() {
+    let certificates = Certificates::new();
+    let n1 = secured(&certificates, "n1", &[]);
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let builder = process_hub_tcp::Node::builder("n2")
+        .listen("127.0.0.1:0")
+        .join([n1.listen.clone()]);
+    let builder = builder.weight(0).tls(TlsFiles::in_dir(certificates.make("n2")));
+    let (_n2, hub) = runtime.block_on(async {
+        let node = builder.start().await.unwrap();
+        let hub = node.hub(HubConfig::new("demo".parse().unwrap())).start().await.unwrap();
+        hub.ready().await.unwrap();
+        (node, hub)
+    });
+
+    sees(&n1, &["n1", "n2"]);
+    start_counters(&n1, "d", 60);
+    until("n2 has all rows", || {
+        let known = (0..60).filter(|number| hub.child(&format!("d{number}").parse().unwrap()).lookup().is_some());
+        let count = known.count();
+        when(count == 60, count)
+    });
+    assert!(CryptoProvider::get_default().is_none());
 }
 
 #[test]

@@ -9,6 +9,7 @@ pub(crate) mod rare;
 pub(crate) mod backoff;
 pub mod causes;
 pub mod compact;
+pub mod duration;
 pub(crate) mod few;
 pub(crate) mod hash;
 pub mod log;

@@ -219,6 +219,25 @@ fn unusable_files_are_explained() {
 }
 
 #[test]
+fn a_key_that_does_not_fit_is_named_with_its_remedy() {
+    let authority = Authority::new("ours");
+    let files = authority.files("a");
+    authority.write("a", &files);
+    let error_with = |key: &str| {
+        fs::write(&files.key, key).unwrap();
+        let tls = Tls::new(crate::fuzz::Wire::default(), files.clone(), &setup("a"));
+        tls.err().unwrap().to_string()
+    };
+
+    // The header of an Ed25519 key, without the key.
+    let error = error_with("-----BEGIN PRIVATE KEY-----\nMAoCAQAwBQYDK2Vw\n-----END PRIVATE KEY-----\n");
+    assert!(error.contains("node.key") && error.contains("P-256") && error.contains("openssl pkey"), "{error}");
+
+    let error = error_with(&KeyPair::generate().unwrap().serialize_pem());
+    assert!(error.contains("node.key, which is not the key of") && error.contains("node.pem"), "{error}");
+}
+
+#[test]
 fn binding_after_the_first_bytes_closes_the_connection() {
     let (node, mut links) = setup("a").node_and_links().unwrap();
     let link = links.accepted(node.now(), &node).unwrap();

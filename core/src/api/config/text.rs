@@ -16,6 +16,7 @@ use super::{
     ConfigError, Distribution, Factor, HubConfig, LoadBalancer, MembershipConfig, Migration, Model, Partition,
     Redundancy, Signal, Synchronization,
 };
+use crate::util::duration::parse as parse_duration;
 
 /// A strategy that is read from, and printed as, its name and options.
 trait StrategyText: Sized {
@@ -578,7 +579,7 @@ fn parse_choice<T: Copy>(text: &str, known: &[(&str, T)]) -> Result<T, String> {
         })
 }
 
-/// Units of time and their lengths in nanoseconds, largest first.
+/// The units of printed durations and their lengths in nanoseconds, largest first.
 const TIME_UNITS: &[(&str, u64)] = &[
     ("h", 3_600_000_000_000),
     ("m", 60_000_000_000),
@@ -588,28 +589,7 @@ const TIME_UNITS: &[(&str, u64)] = &[
     ("ns", 1),
 ];
 
-/// Parses a duration: a number and a unit. Accepts all `Debug` output of `Duration`, because nodes exchange that form.
-fn parse_duration(text: &str) -> Result<Duration, String> {
-    let (count, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let (whole, fraction) = count.split_once('.').unwrap_or((count, ""));
-    let unit = TIME_UNITS
-        .iter()
-        .find(|(name, _)| *name == unit.trim().replace('µ', "u"))
-        .map(|(_, nanos)| *nanos);
-    let nanos = unit.and_then(|unit| {
-        let scaled = format!("{whole}{fraction}")
-            .parse::<u128>()
-            .ok()?
-            .checked_mul(u128::from(unit))?;
-        u64::try_from(scaled / 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?).ok()
-    });
-
-    nanos
-        .map(Duration::from_nanos)
-        .ok_or_else(|| format!("`{text}` is not a duration: write it as 10s, 500ms, 2m or 1h"))
-}
-
-/// Displays a duration in a form that `parse_duration` can parse.
+/// Displays a duration as one number with a unit, which the previous release reads too.
 #[derive(PartialEq)]
 struct DurationText(Duration);
 

@@ -28,6 +28,9 @@ fn acceptor(chain: &[u8], key: &[u8]) -> Result<TlsAcceptor, GatewayError> {
     let key = pem::private_key(key).map_err(no_key)?;
 
     let provider = process_hub_tls::provider().map_err(|text| GatewayError(text.to_owned()))?;
+    process_hub_tls::signing_key(&provider, key.clone_key())
+        .map_err(|cause| GatewayError(format!("the gateway cannot use its private key, because {cause}")))?;
+
     let config = ServerConfig::builder_with_provider(provider);
     let config = config.with_protocol_versions(&[&TLS13, &TLS12]);
     let config = config.and_then(|config| config.with_no_client_auth().with_single_cert(chain, key));

@@ -202,6 +202,12 @@ pub fn describe_error(error: &Error) -> String {
             "the certificate is not valid yet, or a clock is wrong".to_owned()
         }
         Error::InvalidCertificate(UnknownIssuer) => "another authority has signed the certificate".to_owned(),
+        Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        ) => "the certificate is signed with an unsupported algorithm: its authority needs a key of RSA, P-256, P-384 or \
+              Ed25519"
+            .to_owned(),
         Error::AlertReceived(alert @ (DecodeError | UnexpectedMessage)) => format!(
             "the other side could not read the handshake ({alert:?}): a proxy in between must add nothing, such as a \
              PROXY header"

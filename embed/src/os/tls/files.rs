@@ -15,13 +15,15 @@ use process_hub_tls::pem;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::TLS13;
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, InconsistentKeys, RootCertStore, ServerConfig,
+    SignatureScheme,
 };
 
 use super::Identity;
@@ -131,7 +133,6 @@ pub struct Configs {
 impl Configs {
     pub(super) fn load(files: &TlsFiles) -> Result<Self, TlsError> {
         let chain = certificates(&files.certificate)?;
-        let key = || pem::private_key(&read(&files.key)?).map_err(|cause| pem_error(&files.key, "private key", cause));
         let mut roots = RootCertStore::empty();
         for root in certificates(&files.authority)? {
             roots
@@ -140,6 +141,7 @@ impl Configs {
         }
         let roots = Arc::new(roots);
         let provider = process_hub_tls::provider().map_err(TlsError::Provider)?;
+        let identity = Arc::new(SingleCertAndKey::from(certified_key(files, chain.clone(), &provider)?));
         let bad = |error: Error| file_error(&files.certificate, error.to_string());
 
         let algorithms = provider.signature_verification_algorithms;
@@ -147,7 +149,7 @@ impl Configs {
         let client = ClientConfig::builder_with_provider(provider.clone());
         let client = client.with_protocol_versions(&[&TLS13]).map_err(bad)?.dangerous();
         let client = client.with_custom_certificate_verifier(dialled.clone());
-        let mut client = client.with_client_auth_cert(chain.clone(), key()?).map_err(bad)?;
+        let mut client = client.with_client_cert_resolver(identity.clone());
         client.alpn_protocols = vec![ALPN.to_vec()];
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
@@ -159,7 +161,7 @@ impl Configs {
             .with_protocol_versions(&[&TLS13])
             .map_err(bad)?
             .with_client_cert_verifier(dialling.clone());
-        let mut server = server.with_single_cert(chain.clone(), key()?).map_err(bad)?;
+        let mut server = server.with_cert_resolver(identity);
         server.alpn_protocols = vec![ALPN.to_vec()];
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
@@ -202,6 +204,27 @@ impl Configs {
         };
 
         bound(Duration::ZERO)..bound(MAX_X509_TIME)
+    }
+}
+
+/// Reads the node's key, and checks that it belongs to `chain`.
+fn certified_key(
+    files: &TlsFiles,
+    chain: Vec<CertificateDer<'static>>,
+    provider: &CryptoProvider,
+) -> Result<CertifiedKey, TlsError> {
+    let key = pem::private_key(&read(&files.key)?).map_err(|cause| pem_error(&files.key, "private key", cause))?;
+    let key = process_hub_tls::signing_key(provider, key)
+        .map_err(|cause| file_error(&files.key, format!("whose key cannot be used ({cause})")))?;
+
+    let certified = CertifiedKey::new(chain, key);
+    match certified.keys_match() {
+        // A provider need not reveal the public key.
+        Ok(()) | Err(Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(certified),
+        Err(Error::InconsistentKeys(_)) => {
+            Err(file_error(&files.key, format!("which is not the key of {}", files.certificate.display())))
+        }
+        Err(error) => Err(file_error(&files.certificate, error.to_string())),
     }
 }
 

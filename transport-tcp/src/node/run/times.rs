@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
+use process_hub_core::__private::duration;
 use process_hub_core::__private::leave::time_to_wait;
 
 use crate::StartError;
@@ -52,16 +53,8 @@ fn parse(name: &'static str, value: Option<OsString>) -> Result<Option<Duration>
     }
 
     let seconds = text.parse::<u32>().map(|seconds| Duration::from_secs(seconds.into()));
-    let span = seconds.or_else(|_| humantime::parse_duration(text)).ok();
-
-    // A longer time would overflow the clock.
-    match span.filter(|span| span.as_secs() <= u32::MAX.into()) {
-        Some(span) => Ok(Some(span)),
-        None => {
-            let problem = format!("`{text}` is not a duration: write it as 500ms, 1.5s, 1m30s, 6h or 2d");
-            Err(StartError::Variable { name, problem })
-        }
-    }
+    let span = seconds.or_else(|_| duration::parse(text));
+    span.map(Some).map_err(|problem| StartError::Variable { name, problem })
 }
 
 #[cfg(test)]
@@ -89,7 +82,7 @@ mod tests {
 
     #[test]
     fn an_invalid_variable_is_named() {
-        for value in ["soon", "-1", "1.5", "99999999999999999999d"] {
+        for value in ["soon", "-1", "1.5", "2M", "99999999999999999999d"] {
             let error = with("", value).unwrap_err().to_string();
             assert!(error.contains(TIMEOUT_VARIABLE) && error.contains(value) && error.contains("1.5s"), "{error}");
         }

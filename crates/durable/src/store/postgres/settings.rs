@@ -233,11 +233,12 @@ impl Settings {
             return Err(unsupported(name));
         }
 
+        let needs_tls = modes.0 == SslMode::Require && !hosts.iter().all(Host::is_socket);
         Ok(Self {
             name,
             hosts,
             config,
-            tls: tls.connector()?,
+            tls: tls.connector(needs_tls)?,
             modes,
             timeout,
             needs_writes,

@@ -48,10 +48,10 @@ pub(super) struct Tls {
 }
 
 impl Tls {
-    /// Reads the files.
-    pub(super) fn connector(&self) -> Result<MakeRustlsConnect, StoreError> {
-        let provider =
-            process_hub_tls::provider().map_err(|text| StoreError::new(StoreTrouble::Misconfigured, text))?;
+    /// Reads the files. `is_required` says whether some host cannot be reached without TLS.
+    pub(super) fn connector(&self, is_required: bool) -> Result<MakeRustlsConnect, StoreError> {
+        let provider = process_hub_tls::client_provider(is_required || self.identity.is_some())
+            .map_err(|text| StoreError::new(StoreTrouble::Misconfigured, text))?;
         let (roots, listed) = match (self.check, &self.roots) {
             (Check::Nothing, _) => (Arc::new(RootCertStore::empty()), Vec::new()),
             (_, None) => (SYSTEM_ROOTS.clone(), Vec::new()),
@@ -84,11 +84,9 @@ impl Tls {
             Some((certificate, path)) => {
                 let unfit = |problem: &str| bad_url(format!("`sslkey` {path:?} {problem}"));
                 let bytes = std::fs::read(path).map_err(|error| unfit(&format!("cannot be read: {error}")))?;
-                let key = pem::private_key(&bytes);
-                let cause = key.as_ref().err().copied().unwrap_or("it is damaged, or of another algorithm");
-                let key = key.ok().or_else(|| PrivateKeyDer::try_from(bytes).ok());
-                let key = key.and_then(|key| provider.key_provider.load_private_key(key).ok());
-                let key = key.ok_or_else(|| unfit(&format!("has no RSA, ECDSA or Ed25519 key, because {cause}")))?;
+                let key = pem::private_key(&bytes).or_else(|cause| PrivateKeyDer::try_from(bytes).map_err(|_| cause));
+                let key = key.and_then(|key| process_hub_tls::signing_key(&provider, key));
+                let key = key.map_err(|cause| unfit(&format!("has no usable key, because {cause}")))?;
                 // `with_client_auth_cert` would refuse a certificate of X.509 version 1, which servers accept.
                 let identity = CertifiedKey::new(certificates("sslcert", certificate)?, key);
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))

@@ -2,11 +2,14 @@
 //! install a provider would take the program's choice.
 
 use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Setting};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::{ClientConfigKey as Key, ClientOptions};
+use process_hub_core::__private::duration;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{NoProxy, Proxy};
 use rustls_platform_verifier::BuilderVerifierExt;
 use tokio_rustls::rustls::ClientConfig;
@@ -23,7 +26,12 @@ pub(super) fn with_provider(builder: AmazonS3Builder) -> Result<AmazonS3Builder,
         return Ok(builder);
     }
 
-    let provider = process_hub_tls::provider().map_err(|text| StoreError::new(StoreTrouble::Misconfigured, text))?;
+    let get = |setting| builder.get_config_value(&setting);
+    let endpoint = get(Setting::S3Endpoint).or_else(|| get(Setting::Endpoint));
+    let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
+
+    let provider = process_hub_tls::client_provider(!is_plain)
+        .map_err(|text| StoreError::new(StoreTrouble::Misconfigured, text))?;
     Ok(builder.with_http_connector(Connector(provider)))
 }
 
@@ -57,7 +65,7 @@ impl Connector {
         let mut builder = builder.no_gzip().no_brotli().no_zstd().no_deflate();
         builder = builder.user_agent(get(Key::UserAgent).unwrap_or_else(|| "process-hub".to_owned()));
 
-        let span = |key: Key| get(key).map(|text| humantime::parse_duration(&text)).transpose();
+        let span = |key: Key| get(key).map(|text| duration::parse(&text)).transpose();
         if let Some(span) = span(Key::Timeout)? {
             builder = builder.timeout(span);
         }
@@ -73,12 +81,29 @@ impl Connector {
         if let Some(count) = get(Key::PoolMaxIdlePerHost) {
             builder = builder.pool_max_idle_per_host(count.parse()?);
         }
+        if is_on(Key::RandomizeAddresses) {
+            builder = builder.dns_resolver(Arc::new(Shuffled));
+        }
         if let Some(url) = get(Key::ProxyUrl) {
             let excluded = get(Key::ProxyExcludes).and_then(|hosts| NoProxy::from_string(&hosts));
             builder = builder.proxy(Proxy::all(url)?.no_proxy(excluded));
         }
 
         Ok(builder.build()?)
+    }
+}
+
+/// Spreads the connections over all addresses of the service, as the default client does.
+struct Shuffled;
+
+impl Resolve for Shuffled {
+    fn resolve(&self, name: Name) -> Resolving {
+        Box::pin(async move {
+            let mut addresses = Vec::from_iter(tokio::net::lookup_host((name.as_str(), 0)).await?);
+            let order = RandomState::new();
+            addresses.sort_by_key(|address| order.hash_one(address));
+            Ok(Box::new(addresses.into_iter()) as Addrs)
+        })
     }
 }
 
