@@ -232,7 +232,11 @@ fn show(child: &DurableId) -> Outcome {
 /// line is a JSON string.
 fn list(args: &DurableList) -> Outcome {
     let hub = resolve_hub(&args.at)?;
-    let print = |name: &String| line(if args.at.client.json { json!(name).to_string() } else { name.clone() });
+    let print = |name: &String| {
+        // A list of ids is read without trailing spaces, so the plain form would name another child.
+        let is_json = args.at.client.json || name.ends_with(char::is_whitespace);
+        line(if is_json { json!(name).to_string() } else { name.clone() });
+    };
     let Some(kind) = &args.kind else { return kinds(&hub).map(|kinds| kinds.iter().for_each(print)) };
     if args.state {
         return durable_data::states(&hub, kind, args);

@@ -54,7 +54,7 @@ impl<R: BufRead> IdList<R> {
             let text =
                 decode(&self.buffer).map_err(|problem| problem.to_string().replace("line 1 holds", "it holds"))?;
             if !text.trim().is_empty() {
-                let text = text.trim_end_matches(['\n', '\r']);
+                let text = text.trim_end();
                 let is_json = text.starts_with(['"', '{']);
                 if *self.is_json.get_or_insert(is_json) != is_json {
                     return Err("the list mixes plain ids and JSON: write every id as a JSON string".to_owned());
@@ -95,8 +95,8 @@ fn json_id(text: &str) -> Result<String, String> {
 
 /// Refuses the lines that could be ids, but are more likely mistakes.
 fn plain_id(text: &str) -> Result<&str, &'static str> {
-    if text.trim() != text {
-        Err("the id begins or ends with a space: remove it, or write every id as a JSON string")
+    if text.starts_with(char::is_whitespace) {
+        Err("the id begins with a space: remove it, or write every id as a JSON string")
     } else if text.contains("  {") && text.ends_with('}') {
         Err("it has values after its id: give the command that has printed it --json")
     } else if text.starts_with('[') {

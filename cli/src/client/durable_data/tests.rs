@@ -10,6 +10,7 @@ mod body;
 fn lists_are_read_as_people_and_programs_write_them() {
     for list in [
         "a b\né",
+        "a b  \né\t \r\n",
         "\u{feff}a b\r\n\r\n \t\r\né\r\n\r\n",
         "\"a b\"\n\"\\u00e9\"\n",
         "{\"id\":\"a b\",\"state\":{\"id\":\"x\"}}\r\n\"é\" \r\n",
@@ -28,7 +29,7 @@ fn a_bad_line_is_named() {
         (b"a\n\ncaf\xe9\n", 3, "it holds bytes that are not UTF-8"),
         (b"\"a\"\n\"b\\nc\"\n", 2, "control characters"),
         (b"a\rb\r", 1, "control characters"),
-        (b"a\nb \n", 2, "space"),
+        (b"a\n b\n", 2, "space"),
         (b"a\n\"b\"\n", 2, "mixes"),
         (b"a  {\"n\":1}\n", 1, "--json"),
         (b"[\"a\",\"b\"]", 1, "array"),
