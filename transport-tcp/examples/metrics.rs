@@ -1,7 +1,7 @@
 //! A program that serves the node's metrics and its own at `/metrics`, and leaves the cluster on Ctrl-C or SIGTERM.
 //!
 //! `cargo run -p process-hub-tcp --example metrics` scrapes itself once and ends. With `-- --serve` it keeps running,
-//! and a scraper needs the user's token. That is `~/.process-hub/token`.
+//! and a scraper needs the user's token. Under `cargo run` in this repository, that is `target/secrets/token`.
 
 use std::error::Error;
 use std::time::Duration;

@@ -103,6 +103,11 @@ fn status_with(node: &Node, secret: &str) -> u16 {
 }
 
 #[test]
+fn the_tests_keep_their_secrets_out_of_the_home_directory() {
+    assert!(std::env::var_os(VARIABLE).is_some(), "start the tests with cargo, or set {VARIABLE}");
+}
+
+#[test]
 fn another_user_can_neither_join_nor_use_the_admin_api() {
     let node = Node::start("n1", &[]);
     node.ready();
