@@ -112,18 +112,18 @@ fn read(path: &Path, description: &str, most: usize) -> Outcome<Vec<String>> {
 /// Returns a warning if every user of this machine can read or change the file.
 #[cfg(unix)]
 pub(crate) fn exposed(path: &Path) -> Option<String> {
-    let marks = ["/.dockerenv", "/run/.containerenv"];
-    let is_container =
-        marks.iter().any(|mark| Path::new(mark).exists()) || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
-    let open = open_to_others(path, is_container)?;
-    Some(format!("every user of this machine can {open} {}: chmod o-rwx it", path.display()))
+    let open = open_to_others(path)?;
+    Some(format!(
+        "every user of this machine can {open} {}: chmod o-rwx it, or mount it with mode 0440",
+        path.display()
+    ))
 }
 
 /// Returns "read" or "change" if users outside the file's owner and group have that access. Group permissions are not
 /// checked: orchestrators share secrets with the process's group, and with an access control list the group bits do not
 /// describe the group.
 #[cfg(unix)]
-fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
+fn open_to_others(path: &Path) -> Option<&'static str> {
     use std::os::unix::fs::MetadataExt;
 
     // Resolve all symbolic links first, because a mounted secret can be a link to a link.
@@ -136,14 +136,7 @@ fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
     };
 
     let is_closed = |dir: &Path| dir.metadata().is_ok_and(|dir| dir.mode() & 0o001 == 0);
-    if path.ancestors().skip(1).any(is_closed) {
-        return None;
-    }
-
-    // Accept a file that is mounted into a container: orchestrators make such secrets world-readable inside the
-    // container, which does not expose them to the host's users.
-    let is_mounted = Path::new("/").metadata().is_ok_and(|root| root.dev() != file.dev());
-    (!is_container || !is_mounted).then_some(open)
+    if path.ancestors().skip(1).any(is_closed) { None } else { Some(open) }
 }
 
 #[cfg(not(unix))]
@@ -156,7 +149,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
 
     use std::fs::{self, Permissions};
-    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+    use std::os::unix::fs::PermissionsExt;
 
     use super::*;
 
@@ -172,7 +165,7 @@ mod tests {
         // `TMPDIR` may be closed to other users, as on macOS.
         let dir = tempfile::tempdir_in("/tmp").unwrap();
         fs::set_permissions(dir.path(), Permissions::from_mode(0o700)).unwrap();
-        let open = |mode| open_to_others(&file(dir.path(), mode), false);
+        let open = |mode| open_to_others(&file(dir.path(), mode));
         assert_eq!(open(0o644), None, "its directory is closed");
 
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
@@ -184,23 +177,15 @@ mod tests {
     }
 
     #[test]
-    fn container_mounted_secrets_may_be_world_readable() {
-        let memory = Path::new("/dev/shm");
-        if !memory
-            .metadata()
-            .is_ok_and(|memory| Path::new("/").metadata().unwrap().dev() != memory.dev())
-        {
-            println!("skipped: nothing is mounted at /dev/shm");
-            return;
-        }
-
-        let dir = tempfile::tempdir_in(memory).unwrap();
+    fn a_link_is_as_exposed_as_its_target() {
+        let dir = tempfile::tempdir_in("/tmp").unwrap();
         fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
+        let closed = tempfile::tempdir().unwrap();
+        fs::set_permissions(closed.path(), Permissions::from_mode(0o700)).unwrap();
 
-        let secret = file(dir.path(), 0o444);
-        let link = dir.path().join("link");
-        std::os::unix::fs::symlink(&secret, &link).unwrap();
-        assert_eq!([false, true].map(|is_container| open_to_others(&link, is_container)), [Some("read"), None]);
+        let link = closed.path().join("link");
+        std::os::unix::fs::symlink(file(dir.path(), 0o444), &link).unwrap();
+        assert_eq!(open_to_others(&link), Some("read"));
     }
 
     #[test]

@@ -44,6 +44,8 @@ fn values_that_mean_themselves_are_kept() {
         (Setting, "5$ or 50%, a: {b}", false),
         (Setting, "user:{{n}}", false),
         (Setting, "Outer$Inner", false),
+        (Setting, "$SYS/{{x}}/%AB_C%", false),
+        (Setting, "<none>", false),
         (Path, r"C:\Users\RUNNER~1\data", false),
         (Store, "postgres://caf%C3%A9:S3cret$HOME$$%AB%@db/x?options=-c%20a%3Db", false),
         (Store, r"dbname=passwords password='a\' $HOME $(b)' host=db", false),
@@ -63,26 +65,17 @@ fn values_that_mean_themselves_are_kept() {
 }
 
 #[test]
-fn other_placeholders_are_refused_with_the_escape() {
+fn mistakes_are_refused_with_the_escape() {
     for (role, text, words) in [
         (Setting, "${MISSING}", "the variable MISSING is unset"),
         (Setting, "a${EMPTY}", "the variable EMPTY is unset or empty"),
         (Setting, "${STAGE:-test}", "no other placeholder"),
         (Setting, "${STAGE", "no other placeholder"),
-        (Setting, "n-$HOSTNAME", "no other placeholder"),
-        (Setting, "$(hostname)", "no other placeholder"),
-        (Setting, "`hostname`", "no other placeholder"),
-        (Setting, "{{ .Values.name }}", "no other placeholder"),
-        (Setting, "<%= name %>", "no other placeholder"),
-        (Setting, "<node name>", "no other placeholder"),
         (Setting, "shop\u{a0}", "a space at one end"),
         (Prefix, "ann:*", "no pattern"),
-        (Path, r"%ProgramData%\hub", "no other placeholder"),
-        (Path, r"$env:TEMP\hub", "no other placeholder"),
         (Path, "C:\temp", "single quotes"),
         (Path, "~ann/data", "`~USER`"),
-        (Store, "sqlite:$STAGE.db", "no other placeholder"),
-        (Store, "postgres://u:hidden@%DB_HOST%/x", "no other placeholder"),
+        (Store, "postgres://u:hidden@${DB HOST}/x", "no other placeholder"),
         (Secret, "${MISSING}", "the variable MISSING is unset"),
     ] {
         let problem = resolve(text, role).unwrap_err();

@@ -1,5 +1,5 @@
-//! The meaning of one value in a file. `${NAME}` is a variable, and `~` the home directory. The placeholders of shells
-//! and templates are errors, and `literal:` before a value turns all of that off.
+//! The meaning of one value in a file. `${NAME}` is a variable, and `~` the home directory. `literal:` before a
+//! value turns both off.
 //!
 //! No error quotes a value, which may be a secret. The contents of a variable are not searched for placeholders.
 
@@ -64,10 +64,6 @@ fn refusal(problem: &str) -> String {
     format!("{problem}, or begin the value with `{LITERAL_PREFIX}` to use it as written")
 }
 
-fn not_expanded() -> String {
-    refusal("only `${NAME}` is expanded, and no other placeholder: write the value itself")
-}
-
 struct Reader<'a> {
     variables: Variables<'a>,
     has_suspect_placeholder: bool,
@@ -85,13 +81,13 @@ impl Reader<'_> {
         let mut expanded = String::new();
         let mut copied = 0;
         for rest in placeholder_candidates(text) {
-            if let Some((name, after)) = split_variable_reference(rest) {
-                expanded.push_str(&text[copied..text.len() - rest.len()]);
-                expanded.push_str(&self.variable(name)?);
-                copied = text.len() - after.len();
-            } else if begins_with_placeholder(rest) {
-                return Err(not_expanded());
-            }
+            let Some((name, after)) = split_variable_reference(rest) else {
+                return Err(refusal("only `${NAME}` is expanded, and no other placeholder: write the value itself"));
+            };
+
+            expanded.push_str(&text[copied..text.len() - rest.len()]);
+            expanded.push_str(&self.variable(name)?);
+            copied = text.len() - after.len();
         }
 
         expanded.push_str(&text[copied..]);
@@ -99,10 +95,6 @@ impl Reader<'_> {
     }
 
     fn setting(&self, text: &str) -> Result<String, String> {
-        if is_bracketed(text) {
-            return Err(not_expanded());
-        }
-
         let text = self.expand(text)?;
         if text.contains(char::is_control) {
             Err(refusal("it has a control character, such as a tab: remove it, put a Windows path in single quotes"))
@@ -153,9 +145,9 @@ fn has_variable(text: &str) -> bool {
     placeholder_candidates(text).any(|rest| split_variable_reference(rest).is_some())
 }
 
-/// The ends of `text` that begin with a character with which a placeholder can begin.
+/// The ends of `text` that begin with `${`.
 fn placeholder_candidates(text: &str) -> impl Iterator<Item = &str> {
-    text.match_indices(['$', '%', '{', '<']).map(move |(at, _)| &text[at..])
+    text.match_indices("${").map(move |(at, _)| &text[at..])
 }
 
 /// The name of a variable with which `text` begins. It may be empty.
@@ -176,38 +168,6 @@ fn split_variable_reference(text: &str) -> Option<(&str, &str)> {
     let name = leading_variable_name(inner);
     let after = inner[name.len()..].strip_prefix('}')?;
     (!name.is_empty()).then_some((name, after))
-}
-
-/// Whether `text` begins with a placeholder of a shell or a template. In a store's URL, one would open an empty store.
-fn begins_with_placeholder(text: &str) -> bool {
-    // In the id of a manifest, `{{n}}` is a number in braces.
-    if ["${", "$(", "$env:", "{{", "{%", "<%"]
-        .iter()
-        .any(|start| text.starts_with(start))
-    {
-        return !text.starts_with("{{n}");
-    }
-
-    let Some(rest) = text.strip_prefix(['$', '%']) else { return false };
-    let name = leading_variable_name(rest);
-    if text.starts_with('$') {
-        return name.len() > 1 && name != name.to_lowercase() && name == name.to_uppercase();
-    }
-
-    // A URL has bytes such as `%C3%A9`.
-    let is_byte = |text: &str| {
-        text.get(..2)
-            .is_some_and(|two| two.bytes().all(|byte| byte.is_ascii_hexdigit()))
-    };
-    let after = rest[name.len()..].strip_prefix('%');
-    name.len() > 1 && after.is_some_and(|after| !(is_byte(name) && is_byte(after)))
-}
-
-/// Whether a value is a command in backticks, or a blank to fill in.
-fn is_bracketed(text: &str) -> bool {
-    let inner = |open: char, close: char| text.strip_prefix(open)?.strip_suffix(close);
-    let words = inner('`', '`').or(inner('<', '>'));
-    words.is_some_and(|words| words.chars().all(|c| c.is_ascii_alphanumeric() || " -_./".contains(c)))
 }
 
 /// The place of the password in a URL, or in the pairs of a connection string.

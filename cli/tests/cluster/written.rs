@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Command;
 
 use process_hub_client::Client;
-use process_hub_codec::__private::user_secrets;
 use serde_json::json;
 
 use crate::support::process::{Node, PROGRAM, eventually_prints, run_with};
@@ -15,14 +14,9 @@ const SECRET: &str = r#"0123456789abcdef"\c$HOME${STAGE}0123456789"#;
 
 /// Prepares a command with the working directory `dir`, and the home directory `dir/home`.
 fn within(dir: &Path, command: &mut Command) {
-    // The tests' requests show the token from the real home directory.
-    let usual = || std::env::home_dir().unwrap().join(".process-hub").into();
-    let secrets = std::env::var_os(user_secrets::VARIABLE).unwrap_or_else(usual);
-
     command
         .current_dir(dir)
         .env("HOME", dir.join("home"))
-        .env(user_secrets::VARIABLE, secrets)
         .env("STAGE", "test")
         .env("SECRET", SECRET);
     command.env_remove("MISSING");
@@ -85,7 +79,11 @@ fn placeholders_and_files_of_another_type_are_refused() {
         format!("listen = '127.0.0.1:0'\n[[token]]\nsecret = 'hidden'\nprincipal = 'a'\nallow = [{allow}]")
     };
     for (flag, text, words) in [
-        ("--config", "store = 'postgres://u:hidden@$HOST/db'", "line 1: store: only `${NAME}` is expanded"),
+        (
+            "--config",
+            "store = 'postgres://u:hidden@${HOST:-db}/db'",
+            "line 1: store: only `${NAME}` is expanded",
+        ),
         ("--config", "weight = {{ weight }}", "line 1"),
         ("--config", "[hubs.test]\n[hubs.'${STAGE}']", "the same name as another"),
         ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir: the variable MISSING is unset"),
@@ -105,7 +103,7 @@ fn placeholders_and_files_of_another_type_are_refused() {
         (gateway, "[hub]", "unknown field `hub`"),
         ("--store-file", "DATABASE_URL=postgres://u:hidden@db", "--store-file"),
         ("--store-file", "\"sqlite:db\"", "in quotes"),
-        ("--store-file", "sqlite:%TEMP%/db", "no other placeholder"),
+        ("--store-file", "sqlite:${TEMP/db", "no other placeholder"),
         ("--store-file", "sqlite:beside", "exists only beside this file"),
         ("--cookie-file", "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----", "cookie file"),
         ("--data-dir", "", "it is not a directory"),
@@ -120,16 +118,16 @@ fn placeholders_and_files_of_another_type_are_refused() {
 fn files_from_before_variables_work_with_a_warning() {
     let dir = directory(&[]);
     for (flag, text, words) in [
-        ("--config", "label = ['$SYS']", "line 1: label is taken as written: only `${NAME}`"),
+        ("--config", "label = ['${SYS']", "line 1: label is taken as written: only `${NAME}`"),
         (
             "--config",
             "\nrecord = '${MISSING}/data'",
             "line 2: record is taken as written: the variable MISSING",
         ),
         ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
-        ("--config", "[hubs.'$(hostname)']", "line 1: a key is taken as written: only `${NAME}`"),
+        ("--config", "[hubs.'${hostname']", "line 1: a key is taken as written: only `${NAME}`"),
         ("--config", "record = 'beside'", "exists only beside this file"),
-        ("--children", "[[child]]\nid = '$SYS'\nkind = 'echo'", "line 2: id is taken as written"),
+        ("--children", "[[child]]\nid = '${SYS'\nkind = 'echo'", "line 2: id is taken as written"),
         ("--children", "[[child]]\nid = 'w-{n}'\nkind = 'echo'", "line 2: the id keeps its {n}: add a count"),
     ] {
         fs::write(dir.path().join("etc/file"), text).unwrap();
