@@ -31,9 +31,11 @@ pub struct Pass {
 impl Pass {
     /// The pass of the server at `addr` that has drawn `nonce`.
     pub fn new(token: &str, addr: SocketAddr, nonce: &str) -> Self {
-        // Machines that share a home directory have the same token and the same loopback addresses.
-        let machine = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        let server = format!("{} {} {} {nonce}", machine.trim(), addr.ip().to_canonical(), addr.port());
+        Self::on_machine(&machine_names()[0], token, addr, nonce)
+    }
+
+    fn on_machine(machine: &str, token: &str, addr: SocketAddr, nonce: &str) -> Self {
+        let server = format!("{machine} {} {} {nonce}", addr.ip().to_canonical(), addr.port());
 
         Self {
             proof: format!("{nonce}.{}", sign(token, "proof", &server)),
@@ -43,10 +45,24 @@ impl Pass {
 
     /// The pass of the server at `addr`, if `proof` was made for that address with `token`.
     pub fn from_proof(token: &str, addr: SocketAddr, proof: &str) -> Option<Self> {
-        let (nonce, _) = proof.split_once('.')?;
-        let pass = Self::new(token, addr, nonce);
-        bool::from(pass.proof.as_bytes().ct_eq(proof.as_bytes())).then_some(pass)
+        Self::from_proof_on(&machine_names(), token, addr, proof)
     }
+
+    fn from_proof_on(machine_names: &[String], token: &str, addr: SocketAddr, proof: &str) -> Option<Self> {
+        let (nonce, _) = proof.split_once('.')?;
+        let mut passes = machine_names.iter().map(|name| Self::on_machine(name, token, addr, nonce));
+        passes.find(|pass| pass.proof.as_bytes().ct_eq(proof.as_bytes()).into())
+    }
+}
+
+/// The names of this machine that this process can read, the best first, or else one empty name. Machines that share a
+/// home directory have the same token and the same loopback addresses, so a proof includes such a name.
+fn machine_names() -> Vec<String> {
+    // systemd's `ProcSubset=pid` hides the first from a node, but not from its commands.
+    let files = ["/proc/sys/kernel/random/boot_id", "/etc/machine-id"];
+    let texts = files.into_iter().filter_map(|file| std::fs::read_to_string(file).ok());
+    let names = Vec::from_iter(texts.map(|text| text.trim().to_owned()).filter(|name| !name.is_empty()));
+    if names.is_empty() { vec![String::new()] } else { names }
 }
 
 impl fmt::Debug for Pass {
@@ -67,6 +83,17 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "a test")]
 
     use super::*;
+
+    #[test]
+    fn a_proof_holds_under_any_name_of_its_machine_and_on_no_other() {
+        let here = "127.0.0.1:7501".parse().unwrap();
+        let names = ["boot".to_owned(), "machine".to_owned()];
+        for (name, holds) in [("boot", true), ("machine", true), ("another", false), ("", false)] {
+            let pass = Pass::on_machine(name, "token", here, "1");
+            let found = Pass::from_proof_on(&names, "token", here, &pass.proof);
+            assert_eq!(found.map(|found| found.secret), holds.then_some(pass.secret), "{name}");
+        }
+    }
 
     #[test]
     fn a_proof_holds_only_for_its_token_address_and_nonce() {
