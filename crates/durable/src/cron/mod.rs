@@ -8,7 +8,7 @@ mod tests;
 
 use jiff::Timestamp;
 use jiff::fmt::temporal::DateTimeParser;
-use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+use jiff::tz::{TimeZone, TimeZoneDatabase};
 
 use self::fields::Fields;
 
@@ -76,13 +76,8 @@ impl Schedule {
     /// The zone's offset at `start`, and a strictly later instant up to which the offset holds.
     fn period(&self, start: i64) -> Option<(i64, i64)> {
         let instant = Timestamp::from_second(start).ok()?;
-        // jiff applies a POSIX rule to each year on its own. So an odd rule can change the clocks in a year's last
-        // nanosecond, or at New Year without listing the change.
-        let date = Offset::UTC.to_datetime(instant).date();
-        let new_year = (start.div_euclid(DAY) + i64::from(date.days_in_year() - date.day_of_year()) + 1) * DAY;
-        let change = self.zone.following(instant).next().map(|change| change.timestamp());
-        let change = change.map(|at| at.as_second() + i64::from(at.subsec_nanosecond() > 0));
-        let end = change.filter(|at| (start + 1..new_year).contains(at)).unwrap_or(new_year);
+        let mut changes = self.zone.following(instant).map(|change| change.timestamp().as_second());
+        let end = changes.find(|at| *at > start).unwrap_or(i64::MAX);
         Some((self.zone.to_offset(instant).seconds().into(), end))
     }
 }
