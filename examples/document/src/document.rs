@@ -27,7 +27,7 @@ pub(crate) enum News {
     Present(BTreeSet<String>),
 }
 
-#[process_hub::child(kind = "document", handover, idle = Duration::from_secs(3_600))]
+#[process_hub::child(kind = "document", handover, idle = Duration::from_hours(1))]
 impl Document {
     type Event = News;
     /// The reader's name.

@@ -6,14 +6,16 @@
 mod document;
 mod socket;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use axum::Router;
 use axum::extract::ws::WebSocketUpgrade;
 use axum::extract::{Path, State};
-use axum::http::header::CONTENT_TYPE;
-use axum::response::{Html, Response};
+use axum::http::header::{CONTENT_TYPE, ORIGIN};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 use process_hub::NodeHandle;
 use process_hub::prelude::*;
@@ -31,13 +33,15 @@ const BASE_PORT_LIMIT: u16 = 65_000;
 const CLUSTER_OFFSET: u16 = 10;
 /// The largest message from a browser, in bytes.
 const MAX_MESSAGE: usize = 2_048;
-/// How long a stopping node waits for its browsers to finish their answers and to leave.
-const SOCKET_GRACE: Duration = Duration::from_secs(10);
+/// The read buffer of each socket, in bytes. The default of 128 KiB suits a few busy sockets.
+const READ_BUFFER: usize = 4_096;
 
 #[derive(Clone)]
 struct App {
     node: NodeHandle,
     hub: Hub,
+    /// The origins of this service's own pages.
+    origins: Arc<[String]>,
     /// Each socket holds a clone, so that the node can wait for the last one.
     open: mpsc::Sender<()>,
 }
@@ -60,7 +64,7 @@ async fn main() -> Result<()> {
     Node::builder(format!("n{number}"))
         .listen(address(base + CLUSTER_OFFSET + number))
         .join(NODES.map(|peer| address(base + CLUSTER_OFFSET + peer)))
-        .service_grace(SOCKET_GRACE)
+        .service_grace(socket::GRACE)
         .run(async |node| serve(node, base, number).await)
         .await
 }
@@ -80,12 +84,14 @@ async fn serve(node: NodeHandle, base: u16, number: u16) -> Result<()> {
     let ports = serde_json::to_string(&NODES.map(|peer| base + peer))?;
     let page = include_str!("../page/index.html").replace("{ports}", &ports);
     let script = ([(CONTENT_TYPE, "text/javascript")], include_str!("../page/document.js"));
+    let origins_of = |peer| ["127.0.0.1", "localhost"].map(|host| format!("http://{host}:{}", base + peer));
+    let origins = NODES.into_iter().flat_map(origins_of).collect();
     let (open, mut all_closed) = mpsc::channel(1);
     let app = Router::new()
         .route("/", get(Html(page)))
         .route("/document.js", get(script))
         .route("/documents/{name}/{user}", get(connect))
-        .with_state(App { node: node.clone(), hub, open });
+        .with_state(App { node: node.clone(), hub, origins, open });
 
     let listener = TcpListener::bind(address(base + number))
         .await
@@ -100,15 +106,23 @@ async fn serve(node: NodeHandle, base: u16, number: u16) -> Result<()> {
 
 /// A real service takes the user from its login instead.
 async fn connect(
-    State(App { node, hub, open }): State<App>,
+    State(App { node, hub, origins, open }): State<App>,
     Path((name, user)): Path<(ChildId, String)>,
+    headers: HeaderMap,
     upgrade: WebSocketUpgrade,
 ) -> Response {
-    upgrade.max_message_size(MAX_MESSAGE).on_upgrade(async move |socket| {
-        // After an error the socket closes, and the page connects to the next node.
-        if let Err(error) = socket::talk(hub, name, user, socket, node.stop_signal()).await {
-            eprintln!("a socket closes: {error}");
-        }
+    // Any site can open a WebSocket to this one, and the browser adds the user's cookies. Other clients send no origin.
+    let is_foreign = headers
+        .get(ORIGIN)
+        .is_some_and(|origin| origins.iter().all(|own| origin != own));
+    if is_foreign {
+        return (StatusCode::FORBIDDEN, "only this service's own pages may open a socket").into_response();
+    }
+
+    // A frame is read whole before the limit of a message applies.
+    let upgrade = upgrade.max_frame_size(MAX_MESSAGE).max_message_size(MAX_MESSAGE);
+    upgrade.read_buffer_size(READ_BUFFER).on_upgrade(async move |socket| {
+        socket::serve(&node, &hub, name, user, socket).await;
         drop(open);
     })
 }

@@ -2,6 +2,7 @@
 #![cfg(unix)]
 #![expect(clippy::unwrap_used, reason = "a test ends where what it needs is not there")]
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,6 +14,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
 
 /// Long enough for a starved machine.
@@ -260,6 +264,89 @@ async fn a_client_cancels_its_answer() {
     while receive(&mut socket).await.unwrap() != json!({"answered": "cancelled"}) {}
     send(&mut socket, json!({"write": "no more"})).await;
     assert_eq!(receive(&mut socket).await.unwrap(), json!({"line": "no more"}));
+}
+
+#[tokio::test]
+async fn only_the_pages_of_the_service_open_sockets() {
+    let base = free_ports();
+    let _node = Process::start(base, 1).await;
+    let connect_from = async |origin: &str| {
+        let url = format!("ws://127.0.0.1:{}/documents/d/ada", base + 1);
+        let mut request = url.into_client_request().unwrap();
+        request.headers_mut().insert("origin", origin.parse().unwrap());
+        connect_async(request).await.map(drop)
+    };
+
+    connect_from(&format!("http://localhost:{}", base + 2)).await.unwrap();
+    for origin in ["https://other.example", "null", &format!("http://127.0.0.1:{}", base + 4)] {
+        assert_matches!(connect_from(origin).await, Err(Error::Http(answer)) if answer.status() == 403, "{origin}");
+    }
+}
+
+/// Reads up to the server's Close frame.
+async fn close_code(socket: &mut Socket) -> CloseCode {
+    loop {
+        if let Message::Close(frame) = timeout(TIMEOUT, socket.next()).await.unwrap().unwrap().unwrap() {
+            return frame.unwrap().code;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_refused_request_and_the_end_of_the_grace_close_the_socket_with_a_code() {
+    let base = free_ports();
+    let mut node = Process::start(base, 1).await;
+    for request in [json!({"write": "x".repeat(401)}), json!("dance")] {
+        let mut socket = open(base + 1, 0, "ada").await.unwrap();
+        send(&mut socket, request).await;
+        assert_eq!(close_code(&mut socket).await, CloseCode::Policy);
+    }
+
+    let mut socket = open(base + 1, 0, "ada").await.unwrap();
+    receive(&mut socket).await.unwrap();
+    let (code, ()) = tokio::join!(close_code(&mut socket), node.terminate());
+    assert_eq!(code, CloseCode::Away);
+}
+
+#[tokio::test]
+async fn a_large_frame_is_refused_at_its_header() {
+    let base = free_ports();
+    let _node = Process::start(base, 1).await;
+    let mut socket = open(base + 1, 0, "ada").await.unwrap();
+
+    // A masked text frame of 8 MiB.
+    let header = [&[0x81, 0xff][..], &(8_u64 << 20).to_be_bytes(), &[0; 4]].concat();
+    let MaybeTlsStream::Plain(stream) = socket.get_ref() else { panic!("the socket has TLS") };
+    stream.writable().await.unwrap();
+    assert_eq!(stream.try_write(&header).unwrap(), header.len());
+    assert_eq!(close_code(&mut socket).await, CloseCode::Policy);
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_socket_takes_little_memory() {
+    const SOCKETS: usize = 300;
+
+    let base = free_ports();
+    let node = Process::start(base, 1).await;
+    let mut sockets = Vec::new();
+    let mut kilobytes_with = async |count: usize| {
+        while sockets.len() < count {
+            let mut socket = open(base + 1, sockets.len() % 50, "ada").await.unwrap();
+            receive(&mut socket).await.unwrap();
+            sockets.push(socket);
+        }
+
+        let status = std::fs::read_to_string(format!("/proc/{}/status", node.0.id())).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim_end_matches("kB").trim().parse::<usize>().unwrap()
+    };
+
+    // The first sockets start the documents.
+    let before = kilobytes_with(50).await;
+    let each = kilobytes_with(50 + SOCKETS).await.saturating_sub(before) / SOCKETS;
+    eprintln!("a socket takes {each} kB");
+    assert!(each < 32, "a socket takes {each} kB");
 }
 
 #[test]
