@@ -66,16 +66,22 @@ function confirm({ verb, subject, body, isGrave = false, isPossible = true }, ac
  */
 export async function steer(action) {
   if (!state.overview) return;
-  const { hub, hubs, self } = state.overview;
+  const { hub, hubs, self, steering } = state.overview;
   const running = children(own(hub.running, self.node) ?? 0);
+  const afterUndrain = steering.paused
+    ? 'It gets new children again. Rebalancing is paused, so none moves back until you resume it.'
+    : 'It takes its share of the children again, and they move back.';
   const words = {
     cordon: ['Cordon', `It keeps its ${running}, and gets no new ones.`, ' is cordoned.'],
     uncordon: ['Uncordon', 'It gets new children again. Those placed elsewhere meanwhile stay there.', ' is uncordoned.'],
     drain: ['Drain', 'It stays a member, and gets no children until you undrain it.', ' is draining.'],
-    undrain: ['Undrain', 'It takes its share of the children again, and they move back.', ' is undrained.'],
+    undrain: ['Undrain', afterUndrain, ' is undrained.'],
   }[action];
   if (!words) return;
   const [verb, effect, done] = words;
+  const obstacle = action === 'drain' && drainObstacle(state.overview);
+  if (obstacle) return confirm({ verb, subject: nodeName(self.node), body: h('p', {}, obstacle), isPossible: false }, async () => '');
+
   const body = [h('p', {}, effect)];
   if (action === 'drain') {
     try {
@@ -92,6 +98,18 @@ export async function steer(action) {
     await request(['hubs', hub.name, action], { method: 'POST', query, boot: self.boot });
     return [nodeName(self.node), done];
   });
+}
+
+/**
+ * Why the node would refuse a drain, if it would.
+ * @param {import('./state.js').Overview} overview
+ */
+function drainObstacle(overview) {
+  if (overview.hub.locked) return 'The hub is locked, so no child can move.';
+  const hasTaker = nodesOf(overview).some(
+    (node) => !node.isSelf && node.isInHub && !node.draining && !node.cordoned && (node.weight > 0 || overview.steering.guided),
+  );
+  return !hasTaker && 'No other node takes children: start one, or undrain or uncordon one.';
 }
 
 /** @param {import('./state.js').Remaining} remaining */

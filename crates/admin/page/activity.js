@@ -105,7 +105,9 @@ export class Activity {
    * @param {import('./state.js').Overview} after
    */
   compare(before, after) {
-    const add = (/** @type {Subject} */ subject) => this.#addPolled(subject, before.at, after.at);
+    // If this page's own node has restarted, the events since the earlier read came from before that.
+    const since = after.self.boot === before.self.boot ? before.at : after.at;
+    const add = (/** @type {Subject} */ subject) => this.#addPolled(subject, since, after.at);
     const members = new Map(before.members.map((member) => [member.name, member]));
     for (const { name, state, boot } of after.members) {
       const was = members.get(name) ?? { state: 'up', boot };

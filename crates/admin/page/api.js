@@ -1,9 +1,10 @@
 // The client of the admin API. The token travels only in a header, and is kept only for this tab.
 
-const ROOT = new URL('..', location.href);
+export const ROOT = new URL('..', location.href);
 const TOKEN = `process-hub token ${ROOT.pathname}`;
+const SOURCE = `${TOKEN} source`;
 /** The node sends a keep-alive every five seconds. */
-const LONGEST_SILENCE = 15_000;
+export const LONGEST_SILENCE = 15_000;
 
 /** An error of the API, or the lack of an answer (`unreachable`). */
 export class ApiError extends Error {
@@ -38,12 +39,27 @@ export function stored(access) {
 
 let token = stored(() => sessionStorage.getItem(TOKEN)) ?? '';
 
+/** Where the token came from: `form`, `link`, or `accepted link` once the node has taken a link's pass. */
+let source = stored(() => sessionStorage.getItem(SOURCE)) ?? 'form';
+
 export const hasToken = () => token !== '';
 
-/** @param {string} text The token, or nothing to forget it. */
-export function setToken(text) {
+export const tokenSource = () => (token ? source : '');
+
+/**
+ * @param {string} text The token, or nothing to forget it.
+ * @param {'form' | 'link' | 'accepted link'} from
+ */
+export function setToken(text, from = 'form') {
   token = text;
+  source = from;
   stored(() => (text ? sessionStorage.setItem(TOKEN, text) : sessionStorage.removeItem(TOKEN)));
+  stored(() => sessionStorage.setItem(SOURCE, from));
+}
+
+/** Notes that the node has accepted the token. */
+export function confirmToken() {
+  if (source === 'link') setToken(token, 'accepted link');
 }
 
 /** @typedef {{method?: string, query?: Record<string, string | number | boolean | undefined>, body?: unknown,
@@ -83,6 +99,9 @@ function exactly(_key, value, context) {
   return isRounded && rawJSON && context?.source ? rawJSON(context.source) : value;
 }
 
+/** @param {string} json */
+export const parse = (json) => JSON.parse(json, exactly);
+
 /**
  * Sends a request to the route under `/v1` that `path` names, and returns the JSON of its answer.
  * @param {string[]} path
@@ -93,7 +112,7 @@ export async function request(path, options = {}) {
   const timeout = AbortSignal.timeout(options.timeout ?? 20_000);
   const signal = AbortSignal.any(options.signal ? [options.signal, timeout] : [timeout]);
   try {
-    return JSON.parse(await (await send(path, { ...options, signal })).text(), exactly);
+    return parse(await (await send(path, { ...options, signal })).text());
   } catch (error) {
     if (error instanceof ApiError) throw error;
     const hint = options.method ? 'the request may still take effect' : '';
@@ -102,10 +121,11 @@ export async function request(path, options = {}) {
 }
 
 /**
- * Passes a stream's events to `receive` until it ends. `EventSource` cannot be used, since it sends no token.
+ * Passes the data of a stream's events to `receive` until it ends, and none for a keep-alive. `EventSource` cannot be
+ * used, since it sends no token.
  * @param {string[]} path
  * @param {AbortSignal} signal
- * @param {(events: any[]) => void} receive
+ * @param {(data: string[]) => void} receive
  */
 export async function follow(path, signal, receive) {
   const silent = new AbortController();
@@ -118,7 +138,6 @@ export async function follow(path, signal, receive) {
     watchdog = setTimeout(() => silent.abort(), LONGEST_SILENCE);
     const lines = (rest + piece.value).split('\n');
     rest = lines.pop() ?? '';
-    const events = lines.filter((line) => line.startsWith('data:')).map((line) => JSON.parse(line.slice(5), exactly));
-    if (events.length) receive(events);
+    receive(lines.filter((line) => line.startsWith('data:')).map((line) => line.slice(5)));
   }
 }

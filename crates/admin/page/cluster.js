@@ -1,5 +1,5 @@
 // Shows the cluster: the header, warnings, the summary, and the nodes.
-import { hasToken } from './api.js';
+import { hasToken, tokenSource } from './api.js';
 import { badge, byId, h, hue, nodeName, prose, show, showOptions, visible } from './dom.js';
 import { banner, errorBanners, findingAbout, findingsButton, found, isOfTheStore, titleOf } from './health.js';
 import { openTab, own, state } from './state.js';
@@ -130,7 +130,8 @@ function summary(overview, nodes) {
 function banners(overview) {
   if (state.problem) {
     const since = overview && ` The page shows the state of ${time(overview.at)}, and keeps trying.`;
-    return [banner('bad', 'No live data.', sentence(state.problem), since)];
+    const outlook = tokenSource() === 'accepted link' && ' If the node restarts, the page asks for a new link.';
+    return [banner('bad', 'No live data.', sentence(state.problem), since, outlook)];
   }
   if (!overview) return [];
   const { lock, other_settings: others = {} } = overview.hub;

@@ -1,6 +1,6 @@
 // Starts the page, and handles clicks, keys and the address.
 import { migrate, steer, stop } from './actions.js';
-import { hasCode, hasToken, messageOf, request, setToken, stored } from './api.js';
+import { ROOT, hasCode, messageOf, request, setToken, stored } from './api.js';
 import { showChildren } from './children.js';
 import { showCluster } from './cluster.js';
 import { showDetail } from './detail.js';
@@ -27,9 +27,9 @@ function draw() {
   [drawTimer, drawnAt] = [0, performance.now()];
   if (byId('sign-in').hidden === state.needsToken) {
     byId('sign-in').hidden = !state.needsToken;
-    show(byId('token-problem'), hasToken() && 'The node no longer accepts the previous token.');
     token.focus();
   }
+  show(byId('token-problem'), state.tokenProblem && sentence(state.tokenProblem));
   showCluster();
   if (document.hidden) return;
   showFindings();
@@ -50,15 +50,21 @@ function writeAddress() {
 }
 
 function readAddress() {
-  const { hub = '', tab = '', search = '', place = '', child, durable, pass } =
-    Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
-  // The link of `process-hub page` has a pass, which must not stay in the address bar.
-  if (pass && /^[0-9a-f]+$/.test(pass)) {
-    setToken(pass);
+  const { pass, ...view } = Object.fromEntries(new URLSearchParams(location.hash.slice(1)));
+  const hasPass = pass !== undefined;
+  if (hasPass) {
+    // The node refuses a malformed pass as it does any other, but a header cannot hold every character.
+    setToken(/^[0-9a-f]+$/.test(pass) ? pass : 'malformed', 'link');
     state.needsToken = false;
   }
-  openHub(hub, { tab, search, place, selected: child ? { id: child, durable } : undefined });
-  if (pass) writeAddress();
+
+  const { hub = '', tab = '', search = '', place = '', child, durable } = view;
+  const keepsItsPlace = hasPass && state.hub !== '' && Object.keys(view).length === 0;
+  if (keepsItsPlace) refresh();
+  else openHub(hub, { tab, search, place, selected: child ? { id: child, durable } : undefined });
+
+  // The link of `process-hub page` has a pass, which must not stay in the address bar.
+  if (hasPass) writeAddress();
 }
 
 /** @param {Partial<typeof state>} view The changes of the list's tab, filters or page. */
@@ -80,7 +86,7 @@ function browse(view) {
 /** @param {import('./state.js').Selection | undefined} selected */
 function select(selected) {
   const hadFocus = byId('detail').contains(document.activeElement);
-  Object.assign(state, { selected, detail: undefined, published: [] });
+  Object.assign(state, { selected, detail: undefined, published: [], publishedProblem: '' });
   writeAddress();
   draw();
   detail.now().then(draw);
@@ -171,21 +177,35 @@ byId('hub').addEventListener('input', (event) => {
   writeAddress();
 });
 
+/** @param {string} text A token, or a link with a pass. */
+async function signIn(text) {
+  if (!/^[!-~]+$/.test(text)) throw new Error('a token consists of visible ASCII characters, without spaces');
+  const [, page, pass] = text.match(/^(https?:.*)#pass=(.*)$/) ?? [];
+  // The pass of another node must not reach this one.
+  if (page && page !== new URL('page/', ROOT).href) throw new Error('this link is for another address: open it in the address bar');
+
+  setToken(pass ?? text, page ? 'link' : 'form');
+  await request(['hubs']).catch((error) => {
+    throw hasCode(error, 'unauthorized') ? new Error(`this is not the node’s ${page ? 'link' : 'token'}`) : error;
+  });
+}
+
 byId('sign-in').addEventListener('submit', async (event) => {
   event.preventDefault();
-  const text = token.value.trim();
   try {
-    if (!/^[!-~]+$/.test(text)) throw new Error('a token consists of visible ASCII characters, without spaces');
-    setToken(text);
-    await request(['hubs']);
+    await signIn(token.value.trim());
     token.value = '';
     state.needsToken = false;
     refresh();
   } catch (error) {
     setToken('');
-    show(byId('token-problem'), sentence(hasCode(error, 'unauthorized') ? 'this is not the node’s token' : messageOf(error)));
+    state.tokenProblem = messageOf(error);
+    draw();
   }
 });
+
+const admin = ROOT.href.replace(/\/v1\/$/, '').replace(/^http:\/\/([^/]+:\d+)$/, '$1');
+show(byId('page-command'), `process-hub page --admin ${admin}`);
 
 const theme = stored(() => localStorage.getItem(THEME));
 if (theme) document.documentElement.dataset.theme = theme;

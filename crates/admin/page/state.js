@@ -57,6 +57,8 @@ const isShard = (id) => state.kinds.includes(id.match(/^(.+)\.shard\.\d+$/)?.[1]
 export const ofHub = () => ({
   /** @type {Overview | undefined} */
   overview: undefined,
+  /** @type {Overview | undefined} The last overview. It stays while the page asks for a token. */
+  lastOverview: undefined,
   /** @type {{children: Count, shards: Count} | undefined} */
   counts: undefined,
   /** @type {Record<string, string>} */
@@ -83,6 +85,7 @@ export const ofHub = () => ({
   detail: undefined,
   /** @type {Published[]} The last events of the selected child since it was selected. */
   published: [],
+  publishedProblem: '',
   activity: new Activity(isShard),
   /** @type {Set<number>} The keys of the activity's entries that list all their children. */
   openEntries: new Set(),
@@ -91,7 +94,7 @@ export const ofHub = () => ({
   missingHub: '',
 });
 
-export const state = { hub: '', needsToken: false, problem: '', ...ofHub() };
+export const state = { hub: '', needsToken: false, tokenProblem: '', problem: '', ...ofHub() };
 
 /** The tab that the list shows. A hub with only durable children opens on their first kind. */
 export const openTab = () =>

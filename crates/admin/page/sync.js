@@ -1,11 +1,19 @@
 // Keeps the state up to date. Cheap facts are polled; those that take a pass over the registry are read again when an
 // event arrives, and less often the longer the node takes.
-import { ApiError, follow, hasCode, messageOf, request } from './api.js';
+import { ApiError, confirmToken, hasCode, messageOf, request, tokenSource } from './api.js';
 import { EVENTS, PAGE, changed, durableKind, ofHub, openTab, state } from './state.js';
+import { stream } from './streams.js';
 
 /** The least and the most time between two reads while events arrive, in milliseconds. */
 const SHORTEST_GAP = 300;
 const LONGEST_GAP = 3_000;
+
+/** @type {Record<string, string>} Why the node refuses a token, by its source. */
+const REFUSALS = {
+  form: 'the node no longer accepts the token that you entered',
+  link: 'this link is not for this node: it is cut off, from another node, or from before a restart',
+  'accepted link': 'the node has restarted, which ends its link. Paste a new one here, and the page keeps its place',
+};
 
 /** Repeats a read, with at most one under way. */
 class Poll {
@@ -83,10 +91,11 @@ async function readOverview(signal) {
   if (!hub) throw new ApiError({ code: 'unknown_hub', message: `node \`${self.node}\` is in no hub` });
   const overview = { self, members, hubs, hub, steering: await steered, at };
   signal.throwIfAborted();
-  const before = state.overview;
+  confirmToken();
+  const before = state.lastOverview;
   if (before) state.activity.compare(before, overview);
-  const wasAway = !before || state.problem !== '';
-  Object.assign(state, { overview, problem: '' });
+  const wasAway = !state.overview || state.problem !== '';
+  Object.assign(state, { overview, lastOverview: overview, problem: '' });
   if (wasAway) for (const poll of ofTheHub) poll.now();
   const isNew = wasAway || JSON.stringify({ ...before, at: 0 }) !== JSON.stringify({ ...overview, at: 0 });
   if (isNew) health.soon();
@@ -176,21 +185,15 @@ async function readDetail(signal) {
   state.detail = detail;
 }
 
-// A browser opens six connections to one node, and each stream takes one. So hidden tabs leave theirs to a visible one.
-const tabs = new BroadcastChannel('process-hub streams');
-let hasYielded = false;
 let wasInterrupted = false;
 
 /** @param {AbortSignal} signal */
 async function readEvents(signal) {
-  if (hasYielded && document.hidden) return;
-  hasYielded = false;
-  if (!document.hidden) tabs.postMessage('visible');
-  let isFirst = true;
-  await follow(['hubs', state.hub, 'events'], signal, (events) => {
+  await stream(['hubs', state.hub, 'events'], { signal, isOfHub: true }, (events, isFirst) => {
     const now = Date.now();
     if (isFirst && wasInterrupted) state.activity.add({ what: 'gap' }, now);
-    [isFirst, wasInterrupted, state.streamProblem] = [false, true, ''];
+    wasInterrupted = true;
+    state.streamProblem = '';
     for (const event of events) state.activity.receive(event, now);
     if (events.some(({ event }) => event === 'settings_changed')) settings.soon();
     for (const poll of [counts, list, detail]) poll.soon();
@@ -202,11 +205,20 @@ async function readEvents(signal) {
 async function readPublished(signal) {
   if (!state.selected || document.hidden) return;
   const { id, durable } = state.selected;
-  await follow(['hubs', state.hub, ...(durable ? ['durable', durable] : ['children']), id, 'events'], signal, (events) => {
-    state.published = [...state.published, ...events].slice(-EVENTS);
-    detail.soon();
-    changed();
-  });
+  const path = ['hubs', state.hub, ...(durable ? ['durable', durable] : ['children']), id, 'events'];
+  try {
+    await stream(path, { signal }, (events, isFirst) => {
+      // Events may be missing before the first, also if another window has held the stream for long.
+      state.published = [...state.published, ...(isFirst ? [{}] : []), ...events].slice(-EVENTS);
+      state.publishedProblem = '';
+      detail.soon();
+      changed();
+    });
+  } catch (error) {
+    // The child's details explain all other failures.
+    if (signal.aborted || !hasCode(error, 'crowded')) throw error;
+    state.publishedProblem = messageOf(error);
+  }
 }
 
 const overview = new Poll(300, readOverview, (problem) => (state.problem = problem));
@@ -243,19 +255,11 @@ export function openHub(hub, view) {
 
 export function askForToken() {
   for (const poll of [overview, ...ofTheHub]) poll.stop();
-  Object.assign(state, { needsToken: true, problem: '', overview: undefined });
+  Object.assign(state, { needsToken: true, tokenProblem: REFUSALS[tokenSource()] ?? '', problem: '', overview: undefined });
   changed();
 }
 
-tabs.addEventListener('message', () => {
-  if (!document.hidden) return;
-  hasYielded = true;
-  events.stop();
-});
-
 document.addEventListener('visibilitychange', () => {
   if (state.overview) published.now();
-  if (document.hidden) return;
-  refresh();
-  if (hasYielded && state.overview) events.now();
+  if (!document.hidden) refresh();
 });

@@ -53,13 +53,23 @@ test('a dropped state is no move', () => {
 test('a change that a read finds goes before the events since the previous read', () => {
   /** @type {(at: number, boot: string, draining: boolean) => any} */
   const overview = (at, boot, draining) =>
-    ({ at, members: [{ name: 'n1', state: 'up', boot }], hub: { nodes: ['n1'] }, steering: { nodes: { n1: { draining } } } });
+    ({ at, self: { boot: '0' }, members: [{ name: 'n1', state: 'up', boot }], hub: { nodes: ['n1'] }, steering: { nodes: { n1: { draining } } } });
   const activity = new Activity();
   activity.receive({ event: 'child_registered', id: 'old', node: 'n1' }, 0);
   activity.receive({ event: 'child_unregistered', id: 'a', node: 'n1' }, 1_100);
   activity.receive({ event: 'child_registered', id: 'a', node: 'n2' }, 1_200);
   activity.compare(overview(1_000, '1', false), overview(1_300, '2', true));
   assert.deepEqual(activity.entries.map(({ what }) => what).reverse(), ['started', 'rebooted', 'drain', 'moved']);
+});
+
+test('a restart of the page’s own node comes after its stop', () => {
+  /** @type {(at: number, boot: string) => any} */
+  const overview = (at, boot) =>
+    ({ at, self: { boot }, members: [{ name: 'n1', state: 'up', boot }], hub: { nodes: ['n1'] }, steering: { nodes: {} } });
+  const activity = new Activity();
+  activity.receive({ event: 'coordinator_shutdown' }, 1_100);
+  activity.compare(overview(1_000, '1'), overview(9_000, '2'));
+  assert.deepEqual(activity.entries.map(({ what, at }) => [what, at]), [['rebooted', 9_000], ['coordinator_shutdown', 1_100]]);
 });
 
 test('the history is bounded', () => {

@@ -11,13 +11,23 @@ const browser = await launch();
 after(() => browser.close());
 
 /**
+ * The link that `process-hub page` prints.
+ * @param {string} admin
+ */
+export const linkTo = async (admin) => (await promisify(execFile)(built('process-hub'), ['page', '--admin', admin])).stdout.trim();
+
+/**
  * Opens a page. The test fails if a script throws, the page violates its policy, or it asks another server.
  * @param {import('node:test').TestContext} t
  * @param {string} admin
  * @param {string} [link] Where to begin. The default is the link of `process-hub page`.
+ * @param {Page} [beside] Another window of the same browser. By default the page has a browser of its own.
  */
-export async function open(t, admin, link) {
-  const page = await browser.newPage({ viewport: { width: 1440, height: 900 }, colorScheme: 'light' });
+export async function open(t, admin, link, beside) {
+  // The tests' proxies sign their own certificates.
+  const options = { viewport: { width: 1440, height: 900 }, colorScheme: /** @type {const} */ ('light'), ignoreHTTPSErrors: true };
+  const context = beside?.context() ?? (await browser.newContext(options));
+  const page = await context.newPage();
   page.setDefaultTimeout(60_000);
   /** @type {string[]} */
   const problems = [];
@@ -25,10 +35,10 @@ export async function open(t, admin, link) {
   page.on('console', (line) => line.text().startsWith('Failed to load resource') || problems.push(line.text()));
   page.on('request', (it) => (it.url().startsWith(admin) && !it.url().includes(TOKEN)) || problems.push(it.url()));
   t.after(async () => {
-    await page.close();
+    await (beside ? page : context).close();
     assert.deepEqual(problems, []);
   });
-  await page.goto(link ?? (await promisify(execFile)(built('process-hub'), ['page', '--admin', admin])).stdout.trim());
+  await page.goto(link ?? (await linkTo(admin)));
   return page;
 }
 

@@ -120,7 +120,9 @@ fn fields(event: &HookEvent) -> Value {
         E::MigrationDeferred { id, node, reason } | E::MigrationFailed { id, node, reason } => {
             json!({"id": id, "node": node, "reason": reason})
         }
-        E::ChildRoleChanged { id, pid, role } => json!({"id": id, "pid": pid.to_string(), "role": role}),
+        E::ChildRoleChanged { id, pid, role } => {
+            json!({"id": id, "node": pid.node, "pid": pid.to_string(), "role": role})
+        }
         E::ScoreboardUpdated { node, scoreboard } => {
             let scores: Value = scoreboard.iter().map(|(node, score)| (node.as_str(), *score)).collect();
             json!({"node": node, "scores": scores})

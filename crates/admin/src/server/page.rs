@@ -43,6 +43,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("/health.js", SCRIPT, include_str!("../../page/health.js")),
     ("/main.js", SCRIPT, include_str!("../../page/main.js")),
     ("/state.js", SCRIPT, include_str!("../../page/state.js")),
+    ("/streams.js", SCRIPT, include_str!("../../page/streams.js")),
     ("/sync.js", SCRIPT, include_str!("../../page/sync.js")),
     ("/traffic.js", SCRIPT, include_str!("../../page/traffic.js")),
     ("/words.js", SCRIPT, include_str!("../../page/words.js")),
