@@ -335,7 +335,7 @@ function drawName(g, run, lane, index) {
   g.fillStyle = colours.ink; g.font = '600 13px system-ui, sans-serif';
   g.fillText(lane.name.length > 11 ? `${lane.name.slice(0, 10)}…` : lane.name, 10, line + (tight ? 2 : 0));
   g.font = SMALL; g.fillStyle = colours.soft;
-  if (!tight) g.fillText(lane.remote ? 'messages only' : 'quorum', 10, line + 11.5);
+  if (!tight) g.fillText(lane.remote ? 'messages only' : 'hub', 10, line + 11.5);
   g.font = FONT;
 }
 

@@ -9,7 +9,7 @@ const KEYS = [
   ...(beside ? [['d', 'to where the two runs part: the first step that only one of them has'], ['b', 'to the run beside it, and back']] : []),
   ['c', 'only the causal past of the chosen step (of the violation: v, then c)'],
   ['/', 'search for steps with all these words; Enter and n go to the next match, p to the one before; Esc ends it'],
-  ['m', 'with or without chatter: probes and keepalives'],
+  ['m', 'with or without chatter: probes, keepalives, and questions such as the live page’s'],
   ['+ −', 'zoom; the wheel does, too'],
   ['0', 'the whole run'],
   ['z', 'zoom to the chosen step'],
@@ -87,15 +87,22 @@ function relist() {
     }
     it.listed = keep;
   }
-  document.documentElement.dataset.listed = run.listed.length;
+  const count = run.listed.length;
+  document.documentElement.dataset.listed = count;
+  $('matches').textContent = !run.hits ? '' : count === 1 ? '1 step' : `${count} steps`;
+  $('none').textContent = count ? '' : whyNoneIsListed();
   reveal(); redraw();
+}
+
+function whyNoneIsListed() {
+  const lane = run.lanes[view.only];
+  if (lane?.remote) return `The steps of ${lane.name} are in its own record. Search for ${lane.name} to see the messages from it.`;
+  return `No step matches.${view.chatter ? '' : ' m includes the chatter.'}`;
 }
 
 function search() {
   const terms = $('search').value.toLowerCase().match(/\S+/g) ?? [];
   for (const it of runs) it.search(terms);
-  const count = run.hits?.reduce((sum, hit) => sum + hit, 0);
-  $('matches').textContent = !terms.length ? '' : count === 1 ? '1 step' : `${count} steps`;
   relist();
 }
 function nextListed(direction) {
@@ -183,7 +190,7 @@ function drawLegend() {
   const bar = (passive) => (g) => { g.fillStyle = childColour('c1'); g.fillRect(1, 2, 32, 10); if (passive) { g.fillStyle = pattern(g, 'passive'); g.fillRect(1, 2, 32, 10); } };
   sample('a child’s active copy', bar(false)); sample('passive, frozen or standing by', bar(true));
   sample('starting', (g) => { g.strokeStyle = childColour('c1'); g.strokeRect(1.5, 4, 31, 6); });
-  sample('quorum held', (g) => { g.fillStyle = colours.good; g.globalAlpha = .55; g.fillRect(1, 4, 32, 6); });
+  sample('hub ready', (g) => { g.fillStyle = colours.good; g.globalAlpha = .55; g.fillRect(1, 4, 32, 6); });
   sample('locked', (g) => { g.fillStyle = pattern(g, 'locked'); g.fillRect(1, 4, 32, 6); g.strokeStyle = colours.bad; g.strokeRect(1, 4, 32, 6); });
 }
 

@@ -152,9 +152,11 @@ class Run {
     const child = this.spans.flatMap((lane) => lane.shown)[0]?.child.toLowerCase() ?? '';
     this.mainTerm = terms.find((term) => term === child) ?? terms.find((term) => find(child, term) >= 0) ?? terms[0];
   }
-  // Whether a step only keeps links and membership alive.
+  // Whether a step only keeps links and membership alive, or answers a question, as the live page asks them all the time.
   isChatter(at) {
     const step = this.steps[at], handled = this.received[at];
+    const isQuestion = step.what === 'request' && /^request \d+: (explain|plan) /.test(step.text);
+    if (isQuestion) return !step.state && !this.sentIn[at].length && (step.acts ?? []).every(({ act }) => act === 'reply');
     return (handled >= 0 ? this.messages[handled].chatter : step.what === 'tick') && !step.acts && !step.state
       && this.sentIn[at].every((message) => this.messages[message].chatter);
   }

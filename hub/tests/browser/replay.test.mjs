@@ -6,7 +6,7 @@ import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { after, test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { startNode } from './nodes.mjs';
+import { startCluster, startNode } from './nodes.mjs';
 import { open, shows } from './page.mjs';
 import { built, until } from './support.mjs';
 
@@ -71,4 +71,47 @@ test('the page fits a phone', async (t) => {
   const page = await open(t, url, url);
   await page.setViewportSize({ width: 390, height: 800 });
   assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);
+});
+
+test('a move onto the node is found under its exact id, without the questions of the live page', async (t) => {
+  const [moves, html] = [path.join(folder, 'moves'), path.join(folder, 'moves.html')];
+  const id = `Order(7)-${'x'.repeat(120)}`;
+  const [n1] = await startCluster(t, 1);
+  await n1.start([id]);
+  await n1.ask('/hubs/demo/pause', {});
+  const n2 = await startNode('n2', ['--record', moves, '--join', n1.listen]);
+  t.after(n2.kill);
+  await until('n2 is ready', () => n2.ask('/ready'));
+  await until('the child has moved', () => n1.ask(`/hubs/demo/children/${id}/migrate`, { to: 'n2' }));
+  for (let count = 0; count < 30; count++) await n2.ask(`/hubs/demo/children/${id}/explain`);
+  await n1.leave();
+  await n2.leave();
+  execFileSync(built('process-hub'), ['replay', moves, '--html', html]);
+  const page = await open(t, pathToFileURL(html).href, pathToFileURL(html).href);
+
+  await t.test('the search', async () => {
+    await page.fill('#search', 'Order(7)');
+    const withoutQuestions = parseInt(await page.innerText('#matches'));
+    await page.click('#chatter');
+    assert(parseInt(await page.innerText('#matches')) >= withoutQuestions + 30);
+
+    await page.fill('#search', 'Order(7) moved here');
+    await shows(page, '#matches', /^1 step$/);
+  });
+
+  await t.test('a hook and the state', async () => {
+    await page.fill('#search', 'child registered');
+    await page.locator('.row').first().click();
+    assert.match(await page.innerText('#detail'), /hook child registered \(id Order\(7\)-x/);
+
+    await page.check('#whole');
+    assert.match(await page.innerText('#state'), /quorum\s+none/);
+    assert(await page.locator('#statebox').evaluate((box) => box.scrollWidth <= box.clientWidth), 'the values are out of view');
+  });
+
+  await t.test('another node', async () => {
+    await page.fill('#search', '');
+    await page.selectOption('#only', { label: 'n1' });
+    assert.match(await page.innerText('#listbox'), /The steps of n1 are in its own record/);
+  });
 });

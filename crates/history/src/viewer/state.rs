@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use process_hub_core::config::Partition;
 use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
 use process_hub_core::registry::Lookup;
@@ -94,7 +95,12 @@ fn hub_values(hub: &Hub, prefix: &str, set: &mut impl FnMut(String, Option<Strin
     set("view", format!("{} ({:08x})", view.join(", "), hub.view_hash() >> 32));
     set("view size", view.len().to_string());
     set("phase", format!("{:?}", hub.phase()).to_lowercase());
-    set("quorum", if hub.is_locked() { "lost".to_owned() } else { "held".to_owned() });
+    let quorum = match hub.config().partition {
+        _ if hub.is_locked() => "lost",
+        Partition::Divergence => "none",
+        _ => "held",
+    };
+    set("quorum", quorum.to_owned());
 
     if let Some((lineage, ballot)) = hub.epoch() {
         set("epoch", format!("{lineage}.{ballot}"));

@@ -10,69 +10,11 @@ use process_hub_core::request::{StartOutcome, StopOutcome};
 use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
 
+use crate::viewer::debugged::{describe_debug, lowercase_name};
 use crate::viewer::history::{Act, What};
 
 /// The maximum length of a description, in characters.
-const MAX_DESCRIPTION_CHARS: usize = 400;
-
-/// The fallback description of a value, derived from its `Debug` output: `BatchAck { up_to: Some(3) }` becomes
-/// `batch ack (up to 3)`.
-fn describe_debug(value: &dyn std::fmt::Debug) -> String {
-    let debugged = format!("{value:?}");
-    let mut rest = debugged.as_str();
-    let mut words = String::new();
-    let mut closers = Vec::new();
-    while let Some(first) = rest.chars().next()
-        && words.len() <= 4 * MAX_DESCRIPTION_CHARS
-    {
-        let (name, after) = rest.split_at(rest.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(rest.len()));
-        rest = if first == '"' {
-            let (quoted, after) = rest.split_at(quoted_len(rest));
-            words += quoted;
-            after
-        } else if let Some(inner) = after.strip_prefix(" { ").or_else(|| after.strip_prefix('(')) {
-            let (opener, closer) = match name {
-                "Some" | "Ok" => (String::new(), ""),
-                "" => ("(".to_owned(), ")"),
-                _ => (lowercase_name(name) + " (", ")"),
-            };
-            words += &opener;
-            closers.push(closer);
-            inner
-        } else if let Some(after) = rest.strip_prefix(" }").or_else(|| rest.strip_prefix(')')) {
-            words += closers.pop().unwrap_or(")");
-            after
-        } else if name.is_empty() {
-            words.push(first);
-            &rest[first.len_utf8()..]
-        } else if after.starts_with(": ") {
-            words += &name.replace('_', " ");
-            &after[1..]
-        } else {
-            // Lowercase only `None` and a name that is the whole `Debug` output. Other words may be names of children
-            // or nodes, so leave them unchanged.
-            words += &if name == "None" || name == debugged {
-                lowercase_name(name)
-            } else {
-                name.to_owned()
-            };
-            after
-        };
-    }
-
-    truncate(words)
-}
-
-/// The length of the string literal with which `text` begins.
-fn quoted_len(text: &str) -> usize {
-    let mut escaped = true;
-    let end = text.find(|c| {
-        let ends = c == '"' && !escaped;
-        escaped = c == '\\' && !escaped;
-        ends
-    });
-    end.map_or(text.len(), |end| end + 1)
-}
+pub(super) const MAX_DESCRIPTION_CHARS: usize = 400;
 
 pub(crate) fn truncate(mut text: String) -> String {
     if let Some((at, _)) = text.char_indices().nth(MAX_DESCRIPTION_CHARS) {
@@ -178,6 +120,9 @@ fn describe_request(request: &Request) -> String {
             truncate(format!("stop {}", ids.join(" ")))
         }
         Request::ChangeMetadata { id, .. } => format!("change the metadata of {id}"),
+        // The page takes these two for chatter by their first words.
+        Request::Explain { id, .. } => format!("explain {id}"),
+        Request::Plan { change, .. } => format!("plan {}", describe_debug(change)),
         Request::Watch { id, .. } => format!("watch {id}"),
         Request::Monitor { id, pid, .. } => format!("watch {id} ({pid})"),
         Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
@@ -272,7 +217,7 @@ pub(crate) fn describe_effect(effect: &Effect) -> Option<Act> {
             Act::Other { text: format!("close the link to {}: {reason}", member.node) }
         }
         Effect::GiveState { id, sequence, state, .. } => Act::Other {
-            text: format!("give {} bytes of state to {id}, instance {sequence}", state.len()),
+            text: format!("{id} is moved here: give {} bytes of state to instance {sequence}", state.len()),
         },
         other => Act::Other { text: describe_debug(other) },
     })
@@ -290,20 +235,6 @@ pub(crate) fn message_type(message: &Packet) -> String {
     }
 }
 
-/// The leading name of a `Debug` output in lowercase words: `BatchAck { .. }` becomes `batch ack`.
-fn lowercase_name(debugged: &str) -> String {
-    let name = debugged.split(|c: char| !c.is_alphanumeric()).next().unwrap_or_default();
-    let mut words = String::with_capacity(name.len() + 2);
-    for c in name.chars() {
-        if c.is_uppercase() && !words.is_empty() {
-            words.push(' ');
-        }
-        words.extend(c.to_lowercase());
-    }
-
-    words
-}
-
 /// Whether a message only keeps links and membership alive.
 pub(crate) fn is_liveness_message(message: &Packet) -> bool {
     matches!(message.contents(), Contents::Keepalive | Contents::Datagram(_))
@@ -318,21 +249,5 @@ pub(crate) fn describe_message(message: &Packet) -> String {
         Contents::Relay(to, body) => truncate(format!("to {to}: {}", describe_debug(body))),
         Contents::Relayed(origin, body) => truncate(format!("of {origin}: {}", describe_debug(body))),
         _ => describe_debug(message),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn descriptions_strip_only_debug_syntax() {
-        for (debugged, words) in [
-            ("BatchAck { up_to: Some(3), by: None }", "batch ack (up to 3, by none)"),
-            ("NotNeeded", "not needed"),
-            ("Moved([(Änne_B, 1)])", "moved ([(Änne_B, 1)])"),
-            (r#"Failed { reason: "a \" Some(b) }" }"#, r#"failed (reason "a \" Some(b) }")"#),
-            (") \"open", ") \"open"),
-        ] {
-            assert_eq!(super::describe_debug(&format_args!("{debugged}")), words);
-        }
     }
 }
