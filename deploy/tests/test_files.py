@@ -80,6 +80,10 @@ class Files(unittest.TestCase):
         for values in VARIANTS:
             run("helm", "lint", "--strict", CHART, "--values=-", stdin=json.dumps(values))
 
+    def test_the_chart_can_be_an_optional_dependency(self) -> None:
+        # Helm passes the key of a parent's `condition: process-hub.enabled` on to this chart.
+        self.assertIn("kind: StatefulSet", render({"enabled": True, "global": {}}))
+
     def test_bad_values_are_refused(self) -> None:
         cases: list[tuple[dict[str, Any], str]] = [
             ({"replica": 5}, "replica"),
