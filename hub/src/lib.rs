@@ -5,6 +5,7 @@
     allow(rustdoc::broken_intra_doc_links)
 )]
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[doc(hidden)]
 pub mod __private;

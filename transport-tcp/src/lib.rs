@@ -52,6 +52,7 @@
 //! The manual is the directory `docs` of the project's source. `docs/operate/running.md` has a whole service.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Only `node` imports from the other folders.
 //

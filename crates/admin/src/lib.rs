@@ -17,6 +17,7 @@
 //! ```
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 // Imports go one way: a module imports only from those below it in this table, and `.ci/house-rules` keeps it so.
 //

@@ -18,6 +18,7 @@
 //! The default feature `durable` adds a simulated store for durable children, and calls to them.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(not(feature = "durable"), allow(dead_code, reason = "only durable children use some of the shared parts"))]
 
 mod aims;

@@ -51,6 +51,7 @@
 //! The manual is the directory `docs` of the project's source. Begin with `docs/start/tutorial.md`.
 
 #![forbid(unsafe_code)]
+#![cfg_attr(docsrs, feature(doc_cfg))]
 
 #[cfg(all(panic = "abort", not(feature = "panic-abort")))]
 compile_error!(
