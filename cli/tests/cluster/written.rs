@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::Command;
 
 use process_hub_client::Client;
-use process_hub_codec::__private::user_secrets;
 use serde_json::json;
 
 use crate::support::process::{Node, PROGRAM, eventually_prints, run_with};
@@ -15,14 +14,9 @@ const SECRET: &str = r#"0123456789abcdef"\c$HOME${STAGE}0123456789"#;
 
 /// Prepares a command with the working directory `dir`, and the home directory `dir/home`.
 fn within(dir: &Path, command: &mut Command) {
-    // The tests' requests show the token from the real home directory.
-    let usual = || std::env::home_dir().unwrap().join(".process-hub").into();
-    let secrets = std::env::var_os(user_secrets::VARIABLE).unwrap_or_else(usual);
-
     command
         .current_dir(dir)
         .env("HOME", dir.join("home"))
-        .env(user_secrets::VARIABLE, secrets)
         .env("STAGE", "test")
         .env("SECRET", SECRET);
     command.env_remove("MISSING");
@@ -85,12 +79,16 @@ fn placeholders_and_files_of_another_type_are_refused() {
         format!("listen = '127.0.0.1:0'\n[[token]]\nsecret = 'hidden'\nprincipal = 'a'\nallow = [{allow}]")
     };
     for (flag, text, words) in [
-        ("--config", "store = 'postgres://u:hidden@$HOST/db'", "line 1: store: only `${NAME}` is expanded"),
-        ("--config", "label = ['$SYS']", "line 1: label: only `${NAME}`"),
+        (
+            "--config",
+            "store = 'postgres://u:hidden@${HOST:-db}/db'",
+            "line 1: store: only `${NAME}` is expanded",
+        ),
+        ("--config", "label = ['${SYS']", "line 1: label: only `${NAME}`"),
         ("--config", "\nrecord = '${MISSING}/data'", "line 2: record: the variable MISSING is unset"),
         ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
-        ("--config", "[hubs.'$(hostname)']", "line 1: a key: only `${NAME}`"),
-        ("--children", "[[child]]\nid = '$SYS'\nkind = 'echo'", "line 2: id: only `${NAME}`"),
+        ("--config", "[hubs.'${hostname']", "line 1: a key: only `${NAME}`"),
+        ("--children", "[[child]]\nid = '${SYS'\nkind = 'echo'", "line 2: id: only `${NAME}`"),
         ("--config", "weight = {{ weight }}", "line 1"),
         ("--config", "[hubs.test]\n[hubs.'${STAGE}']", "the same name as another"),
         ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir: the variable MISSING is unset"),
@@ -110,7 +108,7 @@ fn placeholders_and_files_of_another_type_are_refused() {
         (gateway, "[hub]", "unknown field `hub`"),
         ("--store-file", "DATABASE_URL=postgres://u:hidden@db", "--store-file"),
         ("--store-file", "\"sqlite:db\"", "in quotes"),
-        ("--store-file", "sqlite:%TEMP%/db", "no other placeholder"),
+        ("--store-file", "sqlite:${TEMP/db", "no other placeholder"),
         ("--store-file", "sqlite:beside", "exists only beside this file"),
         ("--cookie-file", "-----BEGIN PRIVATE KEY-----\nhidden\n-----END PRIVATE KEY-----", "cookie file"),
         ("--data-dir", "", "it is not a directory"),
