@@ -6,13 +6,13 @@
 use std::error::Error;
 use std::time::Duration;
 
-use metrics_exporter_prometheus::PrometheusBuilder;
+use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 // Use this re-export of the `metrics` crate, to which nodes report. Another version of that crate would have a separate
 // global recorder.
 use process_hub::admin::Admin;
 use process_hub::metrics;
 use process_hub::prelude::*;
-use process_hub_tcp::{Node, leave_on_signal};
+use process_hub_tcp::Node;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -50,7 +50,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
     });
 
-    let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;
+    Node::builder("n1").run(async |node| serve(node, recorder).await).await
+}
+
+async fn serve(node: process_hub::NodeHandle, recorder: PrometheusHandle) -> Result<(), Box<dyn Error>> {
     let hub = node.hub(HubConfig::new("shop".parse()?)).child::<Till>().start().await?;
 
     let listener = TcpListener::bind("127.0.0.1:0").await?;
@@ -60,10 +63,9 @@ async fn main() -> Result<(), Box<dyn Error>> {
     hub.get_or_start::<Till>("front", ()).await?.call(250).await?;
 
     if std::env::args().any(|arg| arg == "--serve") {
-        let leave = leave_on_signal(&node).probes(admin.probes());
         admin.serve(listener)?;
         println!("serving http://{address}/metrics");
-        return Ok(leave.await?);
+        return std::future::pending().await;
     }
 
     // Only this process scrapes, so it makes a token of its own.

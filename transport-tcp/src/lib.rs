@@ -27,11 +27,13 @@
 //!
 //! #[tokio::main]
 //! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     let node = Node::builder("n1").listen("127.0.0.1:7401").join(["127.0.0.1:7402"]).start().await?;
-//!     let hub = node.hub(HubConfig::new(HubId::new("games")?)).child::<Game>().start().await?;
-//!     let game = hub.get_or_start::<Game>("chess-1", ()).await?;
-//!     assert_eq!(game.call(5).await?, 5);
-//!     Ok(())
+//!     let builder = Node::builder("n1").listen("127.0.0.1:7401").join(["127.0.0.1:7402"]);
+//!     builder.run(async |node| {
+//!         let hub = node.hub(HubConfig::new(HubId::new("games")?)).child::<Game>().start().await?;
+//!         let game = hub.get_or_start::<Game>("chess-1", ()).await?;
+//!         assert_eq!(game.call(5).await?, 5);
+//!         Ok(())
+//!     }).await
 //! }
 //! ```
 //!
@@ -39,8 +41,8 @@
 //! Beyond loopback, a node needs the cluster's [secret](NodeBuilder::cookie) and TLS. With a
 //! [data directory](NodeBuilder::data_dir), the children start again after all nodes were down.
 //!
-//! `start` installs no signal handler, so each stop of this program is a crash. A service calls `NodeBuilder::run`
-//! instead, which moves the children away on SIGTERM.
+//! `run` moves the children away on SIGTERM, or when its closure returns. [`NodeBuilder::start`] installs no signal handler:
+//! it is for tests, and for programs that leave by themselves.
 //!
 //! | default feature | adds |
 //! |---|---|

@@ -5,10 +5,10 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use process_hub::NodeHandle;
 use process_hub::durable::store::AnyStore;
 use process_hub::gateway::{Exposed, Grant, Tokens, Verb};
 use process_hub::prelude::*;
-use process_hub::tcp::leave_on_signal;
 use tokio::net::TcpListener;
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -28,6 +28,10 @@ impl Ticker {
 
 #[tokio::main]
 async fn main() -> Result<()> {
+    Node::builder("n1").run(serve).await
+}
+
+async fn serve(node: NodeHandle) -> Result<()> {
     tracing_subscriber::fmt()
         .with_env_filter("warn")
         .with_writer(std::io::stderr)
@@ -39,8 +43,6 @@ async fn main() -> Result<()> {
     let tokens = Tokens::default();
     let token = std::env::var("TICKER_TOKEN").context("set TICKER_TOKEN")?;
     tokens.insert(token, Grant::new("reader").allow(Ticker::KIND, "", Verb::ALL))?;
-
-    let node = Node::builder("n1").listen("127.0.0.1:0").start().await?;
 
     let mut config = HubConfig::new("news".parse()?);
     config.first_start = true;
@@ -55,7 +57,7 @@ async fn main() -> Result<()> {
     let listener = TcpListener::bind(("127.0.0.1", port.parse::<u16>()?)).await?;
     let server = gateway.tokens(tokens).origins([origin]).serve(listener)?;
 
-    leave_on_signal(&node).await?;
+    node.stop_signal().await;
     server.stop().await;
     Ok(())
 }

@@ -37,9 +37,11 @@ pub const DEVELOPMENT_COOKIE: &str = "process-hub development cookie: public, fo
 /// use process_hub_tcp::Node;
 /// use process_hub_tcp::kinds::Counter;
 ///
-/// let node = Node::builder("n1").listen("127.0.0.1:7401").join(["127.0.0.1:7402"]).cookie(secret).start().await?;
-/// let hub = node.hub(HubConfig::new(HubId::new("my_hub")?)).child::<Counter>().start().await?;
-/// # Ok(())
+/// let builder = Node::builder("n1").listen("127.0.0.1:7401").join(["127.0.0.1:7402"]).cookie(secret);
+/// builder.run(async |node| {
+///     node.hub(HubConfig::new(HubId::new("my_hub")?)).child::<Counter>().start().await?;
+///     std::future::pending().await
+/// }).await
 /// # }
 /// ```
 #[derive(Clone, Copy, Debug)]

@@ -44,6 +44,16 @@ fn the_manual_prints_the_whole_service_in_fifty_lines() {
     assert!(code.lines().count() <= 50);
 }
 
+#[cfg(unix)]
+#[test]
+fn sigterm_is_no_crash() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut service, _) = Service::start(dir.path());
+    let kill = format!("kill -TERM {}", service.0.id());
+    assert!(Command::new("sh").args(["-c", &kill]).status().unwrap().success());
+    assert_eq!(service.0.wait().unwrap().code(), Some(0));
+}
+
 #[tokio::test]
 async fn items_and_keys_survive_a_kill() {
     let dir = tempfile::tempdir().unwrap();

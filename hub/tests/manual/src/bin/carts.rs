@@ -33,20 +33,20 @@ impl Cart {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address = std::env::args().nth(1).ok_or("name an address, such as 127.0.0.1:8080")?;
     let token = std::env::var("TOKEN").map_err(|_| "set TOKEN to a secret")?;
-
-    let node = Node::builder("n1").start().await?;
-    let hub = node.hub(HubConfig::new("shop".parse()?)).state_store(Sqlite::open("carts.db"));
-    let hub = hub.durable::<Cart>().start().await?;
-
     let tokens = Tokens::default();
     tokens.insert(token, Grant::new("web").allow("cart", "", Verb::ALL))?;
 
-    let listener = tokio::net::TcpListener::bind(address).await?;
-    println!("http://{}", listener.local_addr()?);
-    Gateway::new(hub)
-        .expose(Exposed::<Cart>::public())
-        .tokens(tokens)
-        .serve(listener)?;
-    node.closed().await;
-    Ok(())
+    let serve = async |node: process_hub::NodeHandle| {
+        let hub = node.hub(HubConfig::new("shop".parse()?)).durable::<Cart>();
+        let hub = hub.state_store(Sqlite::open("carts.db")).start().await?;
+        let gateway = Gateway::new(hub).expose(Exposed::<Cart>::public());
+
+        let listener = tokio::net::TcpListener::bind(address).await?;
+        println!("http://{}", listener.local_addr()?);
+        let server = gateway.tokens(tokens).serve(listener)?;
+        node.stop_signal().await;
+        server.stop().await;
+        Ok(())
+    };
+    Node::builder("n1").run(serve).await
 }

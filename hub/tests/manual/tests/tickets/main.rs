@@ -22,6 +22,30 @@ async fn buy(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
     }
 }
 
+/// Answers the lines of the input, until it ends (ctrl-d).
+async fn serve(node: process_hub::NodeHandle) -> Result<(), Box<dyn Error>> {
+    let hub = open(&node, Sqlite::open("tickets.db")).await?;
+    println!("{} is ready", node.member().node);
+
+    // Reading standard input blocks, so it gets a thread.
+    let (send, mut lines) = tokio::sync::mpsc::channel(1);
+    std::thread::spawn(move || {
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            if send.blocking_send(line).is_err() {
+                break;
+            }
+        }
+    });
+
+    while let Some(line) = lines.recv().await {
+        match buy(&hub, &line).await {
+            Ok(answer) => println!("{answer}"),
+            Err(error) => println!("error: {error}"),
+        }
+    }
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
@@ -29,17 +53,5 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let name = args.next().ok_or(usage)?;
     let address = args.next().ok_or(usage)?;
 
-    let node = Node::builder(&name).listen(address).join(args).start().await?;
-    let hub = open(&node, Sqlite::open("tickets.db")).await?;
-    println!("{name} is ready");
-
-    // Reading blocks only this thread: the node runs on the workers of tokio.
-    for line in std::io::stdin().lines() {
-        match buy(&hub, &line?).await {
-            Ok(answer) => println!("{answer}"),
-            Err(error) => println!("error: {error}"),
-        }
-    }
-
-    Ok(())
+    Node::builder(name).listen(address).join(args).run(serve).await
 }
