@@ -26,7 +26,7 @@ impl Hub {
     /// # }
     /// ```
     pub fn children(&self) -> ChildQuery<'_> {
-        ChildQuery { hub: self, local: false, metadata: Vec::new() }
+        ChildQuery { hub: self, local: false, kind: None, metadata: Vec::new() }
     }
 }
 
@@ -75,13 +75,14 @@ impl ChildEntry<'_> {
 
 /// A query of this node's registry. Returned by [`Hub::children`]. A child must pass every filter that is set.
 ///
-/// Each filter has an index, so a query reads only the children that pass its rarest filter.
+/// Each filter except the kind has an index, so a query reads only the children that pass the rarest of those.
 #[cfg_attr(not(doctest), doc = include_str!("../examples/child_query.md"))]
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ChildQuery<'a> {
     pub(crate) hub: &'a Hub,
     pub(crate) local: bool,
+    pub(crate) kind: Option<&'a str>,
     /// Metadata filters: each key with the text that it must have.
     pub(crate) metadata: Vec<(&'a str, &'a str)>,
 }
@@ -90,6 +91,11 @@ impl<'a> ChildQuery<'a> {
     /// Keeps only the children that run on this node, and of their copies only the local ones.
     pub fn local(self) -> Self {
         Self { local: true, ..self }
+    }
+
+    /// Keeps only the children of the kind with this name, such as `Game::KIND`.
+    pub fn of_kind(self, kind: &'a str) -> Self {
+        Self { kind: Some(kind), ..self }
     }
 
     /// Keeps only the children whose metadata has this text under the key `tag`.
@@ -117,14 +123,27 @@ impl<'a> ChildQuery<'a> {
         self.hub.0.view.lookups(&self.terms())
     }
 
-    /// How many children should run or do run. Reads no child, unless the query filters by metadata.
+    /// The first `limit` of the [`lookups`](Self::lookups) whose names come after `after`, sorted by name. For the next
+    /// page, pass the last name of this one; that child need not exist any more. A shorter page is the last.
+    #[must_use]
+    pub fn page(&self, after: Option<&ChildId>, limit: usize) -> Vec<(ChildId, ChildLookup)> {
+        let mut page = self.hub.0.view.first(&self.terms(), after, limit, |_| true);
+        if self.local {
+            for (_, lookup) in &mut page {
+                lookup.placements.retain(|copy| copy.pid.node == self.hub.member().node);
+            }
+        }
+        page
+    }
+
+    /// How many children should run or do run. Reads no child, unless the query filters by kind or by metadata.
     #[must_use]
     pub fn count(&self) -> usize {
         self.hub.0.view.count(&self.terms())
     }
 
     /// How many copies of children run on each node; nodes without any are left out. Reads no child, unless the query
-    /// filters by metadata.
+    /// filters by kind or by metadata.
     #[must_use]
     pub fn copies_by_node(&self) -> BTreeMap<NodeId, usize> {
         self.hub.0.view.copies_by_node(&self.terms())
@@ -132,6 +151,9 @@ impl<'a> ChildQuery<'a> {
 
     pub(crate) fn terms(&self) -> SmallVec<Term<'a>, 2> {
         let texts = self.metadata.iter().map(|&(key, text)| Term::Text(key, text));
-        texts.chain(self.local.then_some(Term::Local)).collect()
+        texts
+            .chain(self.local.then_some(Term::Local))
+            .chain(self.kind.map(Term::Kind))
+            .collect()
     }
 }

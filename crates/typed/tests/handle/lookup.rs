@@ -1,8 +1,8 @@
 //! Filtered lookups, and the handles that a lookup returns.
 
-use process_hub_typed::{ChildSpec, Metadata, SpecExt};
+use process_hub_typed::{Child, ChildQuery, ChildSpec, Metadata, SpecExt};
 
-use crate::support::{Ask, Counter, Network, cluster, id, until};
+use crate::support::{Ask, Counter, Network, Slow, cluster, config, id, node, until};
 
 #[tokio::test(start_paused = true)]
 async fn filters_apply_to_every_result() {
@@ -29,6 +29,47 @@ async fn filters_apply_to_every_result() {
     assert_eq!((local.count(), local.running().len()), (here, here));
     assert_eq!(local.copies_by_node(), [(node.clone(), here)].into());
     assert_eq!(local.clone().tagged("even").count() + local.tagged("odd").count(), here);
+}
+
+/// The names of all pages of seven children.
+fn paged(query: &ChildQuery<'_>) -> Vec<String> {
+    let mut names = Vec::new();
+    let mut after = None;
+    loop {
+        let page = query.page(after.as_ref(), 7);
+        names.extend(page.iter().map(|(id, _)| id.to_string()));
+        if page.len() < 7 {
+            return names;
+        }
+        after = page.last().map(|(id, _)| id.clone());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn children_of_one_kind_are_listed_page_by_page() {
+    let node = node(&Network::default(), "n1", &[]).await;
+    let hub = node.hub(config()).child::<Counter>().child::<Slow>().start().await.unwrap();
+    let specs = (10..70).map(|n| {
+        let spec = match n % 3 {
+            0 => ChildSpec::of::<Slow>(format!("c{n}"), Some(0)),
+            _ => ChildSpec::of::<Counter>(format!("c{n}"), 0),
+        };
+        spec.unwrap().metadata(Metadata::new().with("tag", ["even", "odd"][n % 2]))
+    });
+    hub.start_children(specs).await.unwrap();
+    let names = |step| Vec::from_iter((12..70).step_by(step).map(|n| format!("c{n}")));
+
+    let slow = hub.children().of_kind(Slow::KIND);
+    assert_eq!((slow.count(), slow.running().len(), slow.lookups().len()), (20, 20, 20));
+    assert_eq!(slow.group::<Slow>().call(()).await.other_kinds, []);
+    assert_eq!(paged(&slow), names(3));
+    assert_eq!(paged(&slow.clone().local().tagged("even")), names(6));
+    assert_eq!(paged(&hub.children()).len(), 60);
+    assert_eq!(paged(&hub.children().of_kind("unknown")), [""; 0]);
+    assert_eq!(slow.page(None, 0), []);
+
+    hub.stop_child(id("c12")).await.unwrap().unwrap();
+    assert_eq!(slow.page(Some(&id("c12")), usize::MAX).len(), 19);
 }
 
 #[tokio::test(start_paused = true)]

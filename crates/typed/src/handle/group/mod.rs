@@ -47,6 +47,7 @@ const CONCURRENCY: usize = 256;
 pub struct Group<C> {
     hub: Hub,
     local: bool,
+    only_kind: Option<SmolStr>,
     metadata: Vec<(SmolStr, SmolStr)>,
     timeout: Duration,
     concurrency: usize,
@@ -60,6 +61,7 @@ impl ChildQuery<'_> {
         Group {
             hub: self.hub.clone(),
             local: self.local,
+            only_kind: self.kind.map(SmolStr::new),
             metadata: self.metadata.iter().map(|&(key, text)| (key.into(), text.into())).collect(),
             timeout: CALL_TIMEOUT,
             concurrency: CONCURRENCY,
@@ -138,7 +140,7 @@ impl<C: Child> Group<C> {
             is_current || is_stopping && self.hub.is_alive() && self.hub.readiness() == Err(NotReady::Leaving);
 
         let metadata = self.metadata.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();
-        let query = ChildQuery { hub: &self.hub, local: self.local, metadata };
+        let query = ChildQuery { hub: &self.hub, local: self.local, kind: self.only_kind.as_deref(), metadata };
         let (children, is_locked) = self.hub.shared().view.select(&query.terms());
         let mut members = Vec::new();
         let mut other_kinds = Vec::new();
@@ -192,7 +194,12 @@ impl<C: Child> Group<C> {
 
 impl<C> Clone for Group<C> {
     fn clone(&self) -> Self {
-        Self { hub: self.hub.clone(), metadata: self.metadata.clone(), ..*self }
+        Self {
+            hub: self.hub.clone(),
+            only_kind: self.only_kind.clone(),
+            metadata: self.metadata.clone(),
+            ..*self
+        }
     }
 }
 

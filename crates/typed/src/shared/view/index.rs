@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::Row;
 use crate::child::shards::is_shard;
 
-/// A property by which the mirror finds children without reading the others.
+/// A property by which the mirror finds children. All but the kind have an index, which spares it the other children.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Term<'a> {
     /// The child's metadata has this key, with this text.
@@ -24,20 +24,33 @@ pub enum Term<'a> {
     Local,
     /// The child is a shard of durable children.
     Shard,
+    /// The child is of this kind. An index of kinds would cost every child memory, and spare few rows.
+    Kind(&'a str),
 }
 
 impl Term<'_> {
-    /// Two terms may share a hash, so a query still tests each row that it finds.
-    fn hash(self, seed: u64) -> u32 {
+    pub(super) fn has_index(self) -> bool {
+        !matches!(self, Term::Kind(_))
+    }
+
+    /// Two terms may share a hash, so a query still tests each row that it finds. `None` for a term without an index.
+    fn hash(self, seed: u64) -> Option<u32> {
         match self {
-            Term::Text(key, text) => xxh3_64_with_seed(text.as_bytes(), xxh3_64_with_seed(key.as_bytes(), seed)) as u32,
-            Term::Local => 0,
-            Term::Shard => 1,
+            Term::Text(key, text) => {
+                Some(xxh3_64_with_seed(text.as_bytes(), xxh3_64_with_seed(key.as_bytes(), seed)) as u32)
+            }
+            Term::Local => Some(0),
+            Term::Shard => Some(1),
+            Term::Kind(_) => None,
         }
     }
 }
 
 impl Row {
+    pub(super) fn has_all(&self, terms: &[Term<'_>]) -> bool {
+        terms.iter().all(|term| self.has(*term))
+    }
+
     pub(super) fn has(&self, term: Term<'_>) -> bool {
         let spec = self.spec.as_deref();
         match term {
@@ -46,6 +59,7 @@ impl Row {
             }
             Term::Local => self.live().any(|placed| placed.member.is_local),
             Term::Shard => spec.is_some_and(is_shard),
+            Term::Kind(kind) => spec.is_some_and(|spec| spec.kind.as_str() == kind),
         }
     }
 }
@@ -186,35 +200,40 @@ impl Indexes {
 
     fn insert_terms(&mut self, at: u32, entry: &Entry) {
         entry.for_each_term(|term| {
-            self.terms.insert((term.hash(self.seed), at));
+            if let Some(hash) = term.hash(self.seed) {
+                self.terms.insert((hash, at));
+            }
         });
     }
 
     fn remove_terms(&mut self, at: u32, entry: &Entry) {
         entry.for_each_term(|term| {
-            self.terms.remove(&(term.hash(self.seed), at));
+            if let Some(hash) = term.hash(self.seed) {
+                self.terms.remove(&(hash, at));
+            }
         });
     }
 
     // ---- reading
 
-    /// The positions of the rows that may have the rarest of the terms. `None` if there are no terms.
+    /// The positions of the rows that may have the rarest of the terms. `None` if no term has an index.
     pub(super) fn candidates(&self, terms: &[Term<'_>]) -> Option<impl Iterator<Item = u32>> {
-        let rarest = match terms {
+        let hashes: SmallVec<u32, 2> = terms.iter().filter_map(|term| term.hash(self.seed)).collect();
+        let rarest = match hashes[..] {
             [] => return None,
-            [only] => *only,
-            _ => self.rarest(terms),
+            [only] => only,
+            _ => self.rarest(&hashes),
         };
-        Some(self.positions(rarest.hash(self.seed)))
+        Some(self.positions(rarest))
     }
 
     /// Reads the positions of all terms in turns, so that it stops after those of the rarest. Needs at least one term.
-    fn rarest<'a>(&self, terms: &[Term<'a>]) -> Term<'a> {
-        let mut lists: SmallVec<_, 2> = terms.iter().map(|term| self.positions(term.hash(self.seed))).collect();
+    fn rarest(&self, hashes: &[u32]) -> u32 {
+        let mut lists: SmallVec<_, 2> = hashes.iter().map(|hash| self.positions(*hash)).collect();
         loop {
-            for (term, list) in terms.iter().zip(lists.iter_mut()) {
+            for (hash, list) in hashes.iter().zip(lists.iter_mut()) {
                 if list.next().is_none() {
-                    return *term;
+                    return *hash;
                 }
             }
         }

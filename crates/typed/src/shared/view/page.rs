@@ -121,7 +121,7 @@ impl ReadView {
         mut filter: impl FnMut(RegistryRow<'_>) -> bool,
     ) -> Vec<(ChildId, ChildLookup)> {
         // The order of ids spares rows only if there is a limit, and no term that narrows the search.
-        if !terms.is_empty() || limit >= self.len() {
+        if terms.iter().any(|term| term.has_index()) || limit >= self.len() {
             return self.page(terms, after, limit, filter).children;
         }
 
@@ -132,7 +132,7 @@ impl ReadView {
                     if lowest.is_beyond(row) {
                         break;
                     }
-                    if row.is_shown() && filter(RegistryRow(row)) {
+                    if row.is_shown() && row.has_all(terms) && filter(RegistryRow(row)) {
                         lowest.offer(row);
                     }
                 }

@@ -63,10 +63,10 @@ impl Table {
     /// Calls `each` for the rows that readers see, and that have all the terms.
     pub(super) fn visit(&self, terms: &[Term<'_>], each: impl FnMut(&Row)) {
         match self.indexes.candidates(terms) {
-            None => self.iter().filter(|row| row.is_shown()).for_each(each),
+            None => self.iter().filter(|row| row.is_shown() && row.has_all(terms)).for_each(each),
             Some(candidates) => candidates
                 .map(|at| self.row(at as usize))
-                .filter(|row| terms.iter().all(|term| row.has(*term)))
+                .filter(|row| row.has_all(terms))
                 .for_each(each),
         }
     }

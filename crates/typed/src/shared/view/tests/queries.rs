@@ -159,7 +159,12 @@ fn check(view: &ReadView, local: &Member) {
 
     let red = Term::Text("tag", "red");
     let west = Term::Text("zone", "west");
-    for terms in [&[red][..], &[Term::Local], &[Term::Shard], &[west, red, Term::Local]] {
+    let some_kind = all
+        .values()
+        .find_map(|child| child.spec.as_ref())
+        .map(|spec| spec.kind.as_str());
+    let kind = Term::Kind(some_kind.unwrap_or("none"));
+    for terms in [&[red][..], &[Term::Local], &[Term::Shard], &[west, red, Term::Local], &[kind], &[kind, red]] {
         let mut wanted = all.clone();
         for term in terms {
             wanted.retain(|_, child| match *term {
@@ -167,6 +172,7 @@ fn check(view: &ReadView, local: &Member) {
                     child.spec.as_ref().and_then(|spec| spec.metadata.get(key)) == Some(&MetaValue::Text(text.into()))
                 }
                 Term::Shard => is_shard(child),
+                Term::Kind(kind) => child.spec.as_ref().is_some_and(|spec| spec.kind.as_str() == kind),
                 Term::Local => {
                     child.placements.retain(|copy| copy.pid.member() == *local);
                     !child.placements.is_empty()
