@@ -19,7 +19,7 @@ struct Mill {
     handled: Vec<u32>,
 }
 
-#[process_hub::child(kind = "mill")]
+#[process_hub::child(kind = "mill", handover = false)]
 impl Mill {
     #[call]
     async fn grind(&mut self, number: u32, ctx: &mut Context<Self>) {

@@ -3,7 +3,7 @@
 //!
 //! | for | write | on an `impl` block, which then implements |
 //! |---|---|---|
-//! | an ordinary child | [`#[process_hub::child(kind = "game")]`](macro@child) | `Child` |
+//! | an ordinary child | [`#[process_hub::child(kind = "game", handover)]`](macro@child) | `Child` |
 //! | a durable child | [`#[process_hub::durable(kind = "order")]`](macro@durable) | `Durable` |
 //!
 //! The manual is the directory `docs` of the project's source. Begin with `docs/start/tutorial.md`.

@@ -120,6 +120,8 @@ fn half_a_handover_or_a_misspelt_callback_gets_a_warning() {
 fn a_wrong_handover_option_gets_one_error() {
     for (option, methods, words) in [
         ("handover", "fn prepare_handover(&mut self) {}", "remove the method or the option"),
+        ("handover = false", "fn prepare_handover(&mut self) {}", "`handover = false` contradicts"),
+        ("handover = never", "", "expected boolean"),
         ("handover(skip(a))", "", "`keep`, `only`"),
         ("handover(only(a, b))", "", "takes one field"),
         ("handover(keep(a, a))", "", "each field once"),

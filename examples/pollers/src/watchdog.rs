@@ -17,7 +17,7 @@ pub struct Watchdog {
     pollers: Arc<Hub>,
 }
 
-#[process_hub::child(kind = "watchdog")]
+#[process_hub::child(kind = "watchdog", handover = false)]
 impl Watchdog {
     fn start(site: String, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         ctx.set_interval("check", CHECK_INTERVAL, WatchdogMessage::Check);

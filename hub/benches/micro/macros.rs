@@ -56,7 +56,7 @@ impl Durable for ByHand {
 #[derive(Default)]
 struct Ordinary(u64);
 
-#[process_hub::child(kind = "ordinary-auto")]
+#[process_hub::child(kind = "ordinary-auto", handover = false)]
 impl Ordinary {
     #[call]
     fn add(&mut self, amount: u64) -> u64 {

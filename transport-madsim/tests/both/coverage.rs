@@ -10,7 +10,7 @@ use crate::sim::{Cluster, Fault, Faults, Promise, Reached, Simulation};
 
 struct Lot(SystemTime);
 
-#[process_hub::child(kind = "lot", derive(Clone))]
+#[process_hub::child(kind = "lot", handover = false, derive(Clone))]
 impl Lot {
     fn start(closes_at: SystemTime, _: &mut Context<Self>) -> Result<Self, ChildError> {
         Ok(Self(closes_at))

@@ -32,7 +32,7 @@ async fn device(host: Host) -> io::Result<()> {
 #[derive(Default)]
 struct Reader(Option<TcpStream>);
 
-#[process_hub::child(kind = "reader")]
+#[process_hub::child(kind = "reader", handover = false)]
 impl Reader {
     /// `None` if the device fails or takes a tenth of a second. The next read then connects again.
     #[call]

@@ -20,7 +20,7 @@ struct Kitchen {
     has_rung: bool,
 }
 
-#[process_hub::child(kind = "kitchen")]
+#[process_hub::child(kind = "kitchen", handover = false)]
 impl Kitchen {
     #[call]
     async fn cook(&mut self, span: Duration, ctx: &mut Context<Self>) {

@@ -5,7 +5,7 @@ use quote::ToTokens;
 use syn::{FnArg, ImplItem, ImplItemFn, ReturnType, Signature, Type, Visibility, parse_quote, parse_quote_spanned};
 
 use super::method::context_name;
-use super::{Errors, Kind, MacroKind, name_of, types};
+use super::{Errors, Handover, Kind, MacroKind, name_of, types};
 
 /// The callbacks that return a future, each with the number of its parameters before the context.
 const CALLBACKS: [(&str, usize); 9] = [
@@ -26,16 +26,26 @@ const HANDOVER_CALLBACKS: [&str; 2] = ["prepare_handover", "accept_handover"];
 impl Kind {
     /// Gives each callback the signature that the trait has.
     pub(super) fn complete_callbacks(&mut self, errors: &mut Errors) {
-        if let Some(own) = HANDOVER_CALLBACKS.iter().find_map(|name| self.overridden(name)).cloned()
-            && self.options.handover.take().is_some()
-        {
-            errors.add(own, "the option `handover` writes this method: remove the method or the option");
-        }
-
+        self.check_handover(errors);
         for item in self.overrides.iter_mut().chain(&mut self.presence) {
             if let ImplItem::Fn(function) = item {
                 complete_signature(&mut function.sig);
             }
+        }
+    }
+
+    /// Refuses a callback that contradicts the option `handover`.
+    fn check_handover(&mut self, errors: &mut Errors) {
+        let (callbacks, text): (&[&str], _) = match self.options.handover {
+            None => return,
+            // A kind that hands nothing over may still take the state of an earlier release.
+            Some(Handover::Nothing) => (&["prepare_handover"], "`handover = false` contradicts this method"),
+            Some(_) => (&HANDOVER_CALLBACKS, "the option `handover` writes this method"),
+        };
+
+        if let Some(own) = callbacks.iter().find_map(|name| self.overridden(name)) {
+            errors.add(own, format!("{text}: remove the method or the option"));
+            self.options.handover = Some(Handover::Nothing);
         }
     }
 

@@ -4,7 +4,7 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::meta::ParseNestedMeta;
 use syn::parse::{Parse, Parser};
-use syn::{Attribute, Error, Expr, ExprLit, Lit, LitStr, Member, Meta, Token, Type};
+use syn::{Attribute, Error, Expr, ExprLit, Lit, LitBool, LitStr, Member, Meta, Token, Type};
 
 use super::{ArgumentForm, Errors, MacroKind, Role};
 
@@ -52,10 +52,17 @@ pub(crate) enum Handover {
         kept: Vec<Member>,
     },
     Only(Member),
+    /// `handover = false`.
+    Nothing,
 }
 
 impl Handover {
     fn read(option: &ParseNestedMeta<'_>) -> syn::Result<Self> {
+        if option.input.peek(Token![=]) {
+            let moves = option.value()?.parse::<LitBool>()?.value;
+            return Ok(if moves { Self::Whole { kept: Vec::new() } } else { Self::Nothing });
+        }
+
         let mut chosen = None;
         if !option.input.is_empty() && !option.input.peek(Token![,]) {
             option.parse_nested_meta(|choice| {
@@ -94,6 +101,8 @@ pub(crate) struct KindOptions {
     pub(crate) queries: Option<Ident>,
     pub(crate) replies: Option<Ident>,
     pub(crate) derives: Vec<syn::Path>,
+    /// Whether a mistake may have hidden further options.
+    pub(crate) has_mistake: bool,
 }
 
 impl KindOptions {
@@ -109,6 +118,7 @@ impl KindOptions {
         if let Err(error) = read {
             errors.record(error);
             options.kind = quote!("");
+            options.has_mistake = true;
         }
 
         options

@@ -37,6 +37,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let presence = subscriber.map(|_| quote!(#(#conditions)* impl ::process_hub::Presence for #ty { #(#items)* }));
 
     let handover = super::handover::callbacks(kind);
+    let choice = super::handover::demand_choice(kind);
     let event = super::show_event(kind);
     let mailbox = kind.options.mailbox.iter();
     let idle = kind.options.idle.iter();
@@ -100,6 +101,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         }
 
         #presence
+        #choice
     }
 }
 

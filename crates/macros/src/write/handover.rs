@@ -1,4 +1,4 @@
-//! The callbacks that the option `handover` stands for.
+//! The callbacks that the option `handover` stands for, and the error for a kind that has neither.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -6,14 +6,30 @@ use syn::spanned::Spanned;
 
 use crate::read::{Handover, Kind};
 
+/// Fails to compile if the kind has fields, and does not say whether they move. A macro on an `impl` block sees no
+/// fields, so a constant looks at the size of the type.
+pub(super) fn demand_choice(kind: &Kind) -> Option<TokenStream> {
+    let has_chosen = kind.options.handover.is_some() || kind.overridden("prepare_handover").is_some();
+    if has_chosen || kind.options.has_mistake {
+        return None;
+    }
+
+    let ty = kind.ty();
+    let allow = super::allow_lints(kind);
+    let text = format!(
+        "`{}` has fields, so say whether they move with the child: add the option `handover` to keep them, or \
+         `handover = false` to begin again from `start` in each move and deployment",
+        kind.item_name("")
+    );
+    let check = quote_spanned!(ty.span()=> ::core::assert!(::core::mem::size_of::<#ty>() == 0, #text));
+    Some(quote!(#allow const _: () = #check;))
+}
+
 pub(super) fn callbacks(kind: &Kind) -> Option<TokenStream> {
-    let (moved, kept) = match kind.options.handover.as_ref()? {
-        Handover::Whole { kept } => (quote!(*self), &kept[..]),
-        Handover::Only(field) => (quote!(self.#field), &[][..]),
-    };
-    let shown = match kind.options.handover.as_ref()? {
-        Handover::Whole { .. } => quote!(__child),
-        Handover::Only(field) => quote!(&__child.#field),
+    let (moved, shown, kept) = match kind.options.handover.as_ref()? {
+        Handover::Whole { kept } => (quote!(*self), quote!(__child), &kept[..]),
+        Handover::Only(field) => (quote!(self.#field), quote!(&__child.#field), &[][..]),
+        Handover::Nothing => return None,
     };
     let helpers = quote_spanned!(kind.ty().span()=> ::process_hub::__private::Moved);
     Some(quote! {

@@ -2,7 +2,7 @@ use process_hub::prelude::*;
 
 struct Game(u32);
 
-#[process_hub::child(kind = "game")]
+#[process_hub::child(kind = "game", handover = false)]
 // error: `Game` cannot be started
 impl Game {
     #[call]

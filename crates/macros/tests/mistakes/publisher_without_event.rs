@@ -3,7 +3,7 @@ use process_hub::prelude::*;
 #[derive(Default)]
 struct Game(u32);
 
-#[process_hub::child(kind = "game")]
+#[process_hub::child(kind = "game", handover = false)]
 impl Game {
     #[call]
     fn add(&mut self, ctx: &mut Context<Self>) {

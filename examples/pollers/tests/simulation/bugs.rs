@@ -139,7 +139,7 @@ struct Reporter {
     is_fenced: bool,
 }
 
-#[process_hub::child(kind = "watchdog")]
+#[process_hub::child(kind = "watchdog", handover = false)]
 impl Reporter {
     fn start(is_fenced: bool, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         ctx.set_interval("check", Duration::from_secs(1), ReporterMessage::Check);

@@ -12,7 +12,7 @@ mod model {
 #[derive(Default)]
 struct Waiter(Role);
 
-#[process_hub::child(kind = "waiter")]
+#[process_hub::child(kind = "waiter", handover = false)]
 impl Waiter {
     #[call]
     fn with_backpressure(&mut self) -> u32 {

@@ -11,7 +11,7 @@ struct Game {
     spectators: Vec<Responder<u32>>,
 }
 
-#[process_hub::child(kind = "game", rename_all = "camelCase")]
+#[process_hub::child(kind = "game", handover = false, rename_all = "camelCase")]
 impl Game {
     const RESTART: Restart = Restart::Transient;
     type Event = u32;
@@ -47,7 +47,7 @@ impl Game {
 #[derive(Default)]
 struct Counter(u32);
 
-#[process_hub::child(kind = "counter", reply = u32)]
+#[process_hub::child(kind = "counter", handover = false, reply = u32)]
 impl Counter {
     #[call(untagged)]
     fn add(&mut self, amount: u32) -> u32 {

@@ -75,7 +75,7 @@ macro_rules! program {
 
             struct Game(Option<Values>);
 
-            #[process_hub::child(kind = "game")]
+            #[process_hub::child(kind = "game", handover = false)]
             impl Game {
                 $($item)?
 

@@ -122,7 +122,7 @@ fn a_description_without_parameters_allows_no_new_layout() {
     assert_rejected(&last, &release(programs::number_note::PROGRAM), "this release writes a struct, and the last");
 }
 
-game!(stateless { score: u32 } {});
+game!(stateless(handover = false) { score: u32 } {});
 game!(whole(handover) { score: u32 } {});
 game!(leveled(handover) { score: u32, level: u32 } {});
 game!(defaulted(handover) { score: u32, #[serde(default)] level: u32 } {});
