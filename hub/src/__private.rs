@@ -95,20 +95,20 @@ pub trait NotDebug: Sized {
 
 impl<T> NotDebug for MaybeDebug<'_, T> {}
 
-/// `MaybeResult(value).is_error()` is the inherent method if the value is a `Result`, and else that of [`NotResult`].
+/// `MaybeResult(value).error()` is the inherent method if the value is a `Result`, and else that of [`NotResult`].
 #[derive(Debug)]
 pub struct MaybeResult<'a, T>(pub &'a T);
 
-impl<T, E> MaybeResult<'_, Result<T, E>> {
+impl<'a, T, E> MaybeResult<'a, Result<T, E>> {
     #[must_use]
-    pub fn is_error(&self) -> bool {
-        self.0.is_err()
+    pub fn error(&self) -> Option<&'a E> {
+        self.0.as_ref().err()
     }
 }
 
 pub trait NotResult {
-    fn is_error(&self) -> bool {
-        false
+    fn error(&self) -> Option<&'static ChildError> {
+        None
     }
 }
 
@@ -264,10 +264,10 @@ pub fn unknown_alarm(kind: &str, name: &str) -> Result<(), ChildError> {
     )))
 }
 
-/// A user's error, of any type with `Display`. The compiler looks for `child_error` along the chain of `Deref`, and so
-/// takes the first of the three methods whose bound the type meets.
+/// A user's error, of any type. The compiler looks for `child_error` along the chain of `Deref`, and so
+/// takes the first method whose bound the type meets.
 pub const fn failure<E>(error: &E) -> AsError<'_, E> {
-    AsError(AsPointer(AsText(error)))
+    AsError(AsPointer(AsText(AsDebug(AsName(error)))))
 }
 
 #[derive(Debug)]
@@ -278,26 +278,50 @@ pub struct AsError<'a, E>(AsPointer<'a, E>);
 pub struct AsPointer<'a, E>(AsText<'a, E>);
 
 #[derive(Debug)]
-pub struct AsText<'a, E>(&'a E);
+pub struct AsText<'a, E>(AsDebug<'a, E>);
+
+#[derive(Debug)]
+pub struct AsDebug<'a, E>(AsName<'a, E>);
+
+#[derive(Debug)]
+pub struct AsName<'a, E>(&'a E);
 
 impl<E: Error> AsError<'_, E> {
     #[must_use]
     pub fn child_error(&self) -> ChildError {
-        self.0.0.0.into()
+        self.error().into()
     }
 }
 
 impl<E: Deref<Target: Error>> AsPointer<'_, E> {
     #[must_use]
     pub fn child_error(&self) -> ChildError {
-        (&**self.0.0).into()
+        (&**self.error()).into()
     }
 }
 
 impl<E: Display> AsText<'_, E> {
     #[must_use]
     pub fn child_error(&self) -> ChildError {
-        ChildError::new(self.0.to_string())
+        ChildError::new(self.error().to_string())
+    }
+}
+
+impl<E: Debug> AsDebug<'_, E> {
+    #[must_use]
+    pub fn child_error(&self) -> ChildError {
+        ChildError::new(format!("{:?}", self.error()))
+    }
+}
+
+impl<E> AsName<'_, E> {
+    #[must_use]
+    pub fn child_error(&self) -> ChildError {
+        ChildError::new(format!("an error of the type `{}`", std::any::type_name::<E>()))
+    }
+
+    fn error(&self) -> &E {
+        self.0
     }
 }
 
@@ -311,6 +335,22 @@ impl<'a, E> Deref for AsError<'a, E> {
 
 impl<'a, E> Deref for AsPointer<'a, E> {
     type Target = AsText<'a, E>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<'a, E> Deref for AsText<'a, E> {
+    type Target = AsDebug<'a, E>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl<'a, E> Deref for AsDebug<'a, E> {
+    type Target = AsName<'a, E>;
 
     fn deref(&self) -> &Self::Target {
         &self.0

@@ -1,6 +1,6 @@
 //! What the other crates of ProcessHub need of this one. Programs do not need it, and it may change in any release.
 
-pub use crate::child::Reason;
+pub use crate::child::{MethodFailure, Reason};
 pub use crate::instance::progress::advance_coarse_clock;
 #[cfg(feature = "streams")]
 pub use crate::streams::subscription::ReplayStored;

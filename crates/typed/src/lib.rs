@@ -186,8 +186,8 @@ pub use process_hub_core::steering::SteerError as SteerRefusal;
 /// hide Rust's `core`.
 pub mod prelude {
     pub use crate::{
-        CallError, CallRefusal, Child, ChildError, ChildId, ChildRef, ChildSpec, Context, Hub, HubConfig, HubId,
-        Migration, Needs, Responder, ServeCause, SpecExt, StartCause, State, StopCause, TaskKey,
+        CallError, CallRefusal, Child, ChildError, ChildId, ChildRef, ChildSpec, Context, Hub, HubBuilder, HubConfig,
+        HubId, Migration, Needs, Responder, ServeCause, SpecExt, StartCause, State, StopCause, TaskKey,
     };
     #[cfg(feature = "streams")]
     pub use crate::{Presence, Publisher, ReplyStream, Streamed, SubscriberId, Update};

@@ -435,12 +435,31 @@ impl History {
         all.filter(move |(_, it)| self.instances[it.instance].child == child)
     }
 
-    /// When each task of the child ran. A task that was cut off ran until its instance ended.
+    /// When each task of the child ran, in the order of their beginnings. A task that was cut off ran until its instance
+    /// ended. A move waits for a timer without a name as for a task, so such a timer counts as one.
     pub(super) fn tasks_of(&self, child: usize) -> impl Iterator<Item = Span> {
-        self.tasks.iter().filter_map(move |task| {
-            let instance = &self.instances[task.instance];
-            (instance.child == child).then_some(Span { to: task.span.to.min(instance.lifetime.to), ..task.span })
-        })
+        let tasks = self.tasks.iter().map(|task| (task.instance, task.span));
+        let timers = self.notes.iter().filter_map(|note| match note.what {
+            What::SetsTimer { timer, name: None, .. } if self.instances[note.instance].child == child => {
+                Some((note.instance, Span { from: note.at, to: self.firing_of(timer).unwrap_or(Time::MAX) }))
+            }
+            _ => None,
+        });
+
+        let mut spans = Vec::new();
+        for (instance, span) in tasks.chain(timers) {
+            let instance = &self.instances[instance];
+            if instance.child == child {
+                spans.push(Span { to: span.to.min(instance.lifetime.to), ..span });
+            }
+        }
+        spans.sort_by_key(|span| span.from);
+        spans.into_iter()
+    }
+
+    fn firing_of(&self, timer: u64) -> Option<Time> {
+        let note = self.notes.iter().find(|note| note.what == What::TimerFires { timer })?;
+        Some(note.at)
     }
 
     /// For how much of `span` the child had a task.

@@ -3,6 +3,7 @@
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
 use syn::ImplItem;
+use syn::ext::IdentExt;
 use syn::spanned::Spanned;
 
 use super::enums::{Enums, tuple};
@@ -46,6 +47,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
     let reads = enums.messages.methods.iter().map(|method| read_arm(enums, method));
     let error_arms = enums.messages.methods.iter().map(|method| error_arm(enums, method));
+    let failure_arms = enums.messages.methods.iter().map(|method| failure_arm(kind, enums, method));
     quote! {
         impl ::process_hub::Child for #ty {
             const KIND: &'static str = #name;
@@ -95,6 +97,15 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                 match __reply { #(#error_arms)* _ => false }
             }
 
+            #allow
+            #[cold]
+            fn __failure(
+                __reply: &<Self as ::process_hub::Child>::Reply,
+            ) -> ::core::option::Option<::process_hub::__private::MethodFailure> {
+                use ::process_hub::__private::NotResult as _;
+                match __reply { #(#failure_arms)* _ => ::core::option::Option::None }
+            }
+
             #handover
             #event
             #(#overrides)*
@@ -133,5 +144,25 @@ fn arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
 fn error_arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
     let conditions = &method.cfg_attributes;
     let pattern = enums.reply(method, &quote!(__value));
-    quote!(#(#conditions)* #pattern => ::process_hub::__private::MaybeResult(__value).is_error(),)
+    quote!(#(#conditions)* #pattern => ::process_hub::__private::MaybeResult(__value).error().is_some(),)
+}
+
+fn failure_arm(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
+    let conditions = &method.cfg_attributes;
+    let pattern = enums.reply(method, &quote!(__value));
+    // A reply of a shared type does not show its method.
+    let name = if kind.options.reply.is_some() {
+        quote!(::core::option::Option::None)
+    } else {
+        let name = method.ident.unraw().to_string();
+        quote!(::core::option::Option::Some(#name))
+    };
+
+    quote! {
+        #(#conditions)*
+        #pattern => ::process_hub::__private::MaybeResult(__value).error().map(|__error| {
+            let __error = ::process_hub::__private::failure(__error).child_error();
+            ::process_hub::__private::MethodFailure { method: #name, error: __error }
+        }),
+    }
 }

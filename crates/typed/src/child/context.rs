@@ -188,8 +188,9 @@ impl<C: Child> Context<C> {
     /// Runs a closure on the child after `span`, between two messages. The timer ends with the instance, so use it for
     /// work that does too, such as the timeout of a [`Responder`]. For a deadline, use [`Context::set_timer`].
     ///
-    /// The node counts a pending timer that a move drops, unless `start` has set it: the successor's `start` sets that
-    /// timer again, even if it has already fired.
+    /// A move waits for a timer that is pending when the move begins, if it is due within the time of a
+    /// [task](Context::spawn). The node counts any other pending timer as dropped. Neither applies to a timer of `start`:
+    /// the successor's `start` sets that one again, even if it has already fired.
     pub fn run_after(&mut self, span: Duration, run: impl FnOnce(&mut C, &mut Self) + Send + 'static) -> TimerKey {
         let now = self.node_time();
         self.timers().once(now, span, Event::Run(Box::new(run)))
@@ -290,7 +291,7 @@ impl<C: Child> Context<C> {
     pub fn reply_later(&mut self) -> Responder<C::Reply> {
         let deferred = &mut self.background.get_or_insert_default().deferred;
         deferred
-            .get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.sequence)))
+            .get_or_insert_with(|| Arc::new(DeferredReplies::new(self.hub.clone(), self.spec.clone(), self.sequence)))
             .responder(self.call_deadline)
     }
 
@@ -394,7 +395,7 @@ impl<C: Child> Context<C> {
     /// Reports the result of [`Child::defer_move`] to the driver, if it has changed. Likewise reports whether the instance
     /// has running work.
     pub(crate) fn report_move_deferral(&mut self, child: &C) {
-        let has_work = self.has_work();
+        let has_work = self.has_work() || self.timers_may_delay_move();
         if let Some(background) = &mut self.background
             && std::mem::replace(&mut background.has_reported_work, has_work) != has_work
         {
@@ -422,6 +423,13 @@ impl<C: Child> Context<C> {
 
     pub(crate) fn tasks_ended(&self) -> Option<impl Future<Output = ()> + Send + use<C>> {
         self.background.as_ref()?.tasks.as_ref()?.running.ended()
+    }
+
+    pub(crate) fn poll_timers(&mut self, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+        match &mut self.background {
+            Some(background) => background.timers.poll_due(self.hub.runtime(), &self.hub.shared().awake, cx),
+            None => Poll::Pending,
+        }
     }
 
     /// Polls for a timer that is due, or the result of a spawned task.

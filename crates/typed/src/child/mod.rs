@@ -142,7 +142,8 @@ pub trait Child: Sized + Send + 'static {
     fn start(args: Self::Args, ctx: &mut Context<Self>) -> impl Future<Output = Result<Self, ChildError>> + Send;
 
     /// Handles one message. The reply is dropped if the message is a cast (sent without waiting for a reply) or comes
-    /// from one of the child's timers.
+    /// from one of the child's timers. The node reports the dropped `Err` of a method of the macro, but it cannot see into
+    /// the replies of a `handle` that you write yourself.
     fn handle(&mut self, message: Self::Message, ctx: &mut Context<Self>) -> impl Future<Output = Self::Reply> + Send;
 
     /// Whether handling this message leaves the state as it is. When a partition or a stall ends, a copy that has only
@@ -211,6 +212,12 @@ pub trait Child: Sized + Send + 'static {
     #[doc(hidden)]
     fn __is_error(_: &Self::Reply) -> bool {
         false
+    }
+
+    /// That `Err`, for the report of an error that reaches no caller.
+    #[doc(hidden)]
+    fn __failure(_: &Self::Reply) -> Option<MethodFailure> {
+        None
     }
 
     /// Shows the type that the macro's option `handover` moves, for the check of a release.
@@ -288,6 +295,15 @@ pub trait MovedType {
     fn is_event_of<P: crate::Publisher>(&mut self) {
         self.is::<P::Event>();
     }
+}
+
+/// The `Err` of a method of the macro.
+#[derive(Debug)]
+pub struct MethodFailure {
+    /// The method's name, if the reply shows it.
+    pub method: Option<&'static str>,
+    /// The error, as text.
+    pub error: ChildError,
 }
 
 /// The future of the default [`Child::prepare_handover`].
@@ -382,7 +398,7 @@ pub enum StopCause {
 /// ```
 ///
 /// A chain of more than [`ChildError::MAX_LEN`] bytes loses its middle. A boxed error or one of anyhow converts through a
-/// reference: `ChildError::from(&*error)`.
+/// reference: `ChildError::from(&*error)`. In the other direction, `?` turns a `ChildError` into either of those.
 #[derive(Clone, PartialEq, Eq, Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct ChildError(SmolStr);
@@ -464,6 +480,19 @@ impl From<ChildError> for Box<dyn std::error::Error + Send + Sync> {
 impl From<ChildError> for Box<dyn std::error::Error> {
     fn from(error: ChildError) -> Self {
         error.as_str().into()
+    }
+}
+
+/// ```
+/// fn run(reply: Result<(), process_hub::ChildError>) -> anyhow::Result<()> {
+///     reply?;
+///     Ok(())
+/// }
+/// assert_eq!(run(Err(process_hub::ChildError::new("sold out"))).unwrap_err().to_string(), "sold out");
+/// ```
+impl From<ChildError> for anyhow::Error {
+    fn from(error: ChildError) -> Self {
+        Self::msg(error)
     }
 }
 

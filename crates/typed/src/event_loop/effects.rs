@@ -113,6 +113,9 @@ impl Driver {
             Effect::Alter { hub, pid, spec } => self.before_start(&hub, pid.sequence, spec),
             Effect::BeforeMove { hub, cause, node, instances } => self.before_move(&hub, cause, node, instances),
             Effect::Hook { hub, event } => {
+                if let HookEvent::MigrationDeferred { id, .. } = &event {
+                    self.children.announce_move(&self.node, &hub, id);
+                }
                 self.log_hook(now, &hub, &event);
                 self.hook(&hub, event);
             }
@@ -371,6 +374,7 @@ impl Driver {
         let Some(core) = self.node.hub(id) else { return };
         let members = core.view();
         self.children.install_view(now, id, &members);
+        self.children.announce_leave(&self.node, id);
 
         if let Some(hub) = self.children.hub(id) {
             self.journal.record_view(now, core, hub.shared());

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{self, Poll};
 
 use smol_str::SmolStr;
+use sync_wrapper::SyncWrapper;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::child::Child;
@@ -42,6 +43,8 @@ pub(crate) enum Event<C: Child> {
     WatchEnded(WatchReport),
 }
 
+/// A callback may hold `&Context` across an `await`, so all of this must be `Sync`. Futures, closures and messages are
+/// only `Send`, and therefore lie in a [`SyncWrapper`].
 pub(crate) struct Background<C: Child> {
     /// How many streamed replies are under way.
     pub(crate) streamed_replies: u32,
@@ -49,7 +52,7 @@ pub(crate) struct Background<C: Child> {
     pub(crate) has_reported_work: bool,
     pub(crate) timers: Timers<Event<C>>,
     pub(crate) tasks: Option<Tasks<C>>,
-    pub(crate) sources: Option<Box<Sources<Event<C>>>>,
+    pub(crate) sources: Option<Box<SyncWrapper<Sources<Event<C>>>>>,
     pub(crate) watches: Option<Box<Watches>>,
     pub(crate) deferred: Option<Arc<DeferredReplies<C>>>,
     pub(crate) grace: Option<Box<Grace>>,
@@ -119,7 +122,7 @@ impl<C: Child> Background<C> {
         for is_for_sources in [self.is_sources_turn, !self.is_sources_turn] {
             let polled = match &mut self.sources {
                 None => return self.poll_timers_and_tasks(runtime, awake, cx),
-                Some(sources) if is_for_sources => sources.poll_event(runtime, cx),
+                Some(sources) if is_for_sources => sources.get_mut().poll_event(runtime, cx),
                 Some(_) => self.poll_timers_and_tasks(runtime, awake, cx),
             };
             if polled.is_ready() {
@@ -164,7 +167,7 @@ impl<C: Child> Background<C> {
 
         self.sources
             .as_mut()
-            .map_or(Poll::Pending, |sources| sources.poll_open_task(cx))
+            .map_or(Poll::Pending, |sources| sources.get_mut().poll_open_task(cx))
     }
 }
 

@@ -16,7 +16,6 @@ use smol_str::SmolStr;
 
 use super::beginning::Duty;
 use super::mailbox::Mailbox;
-use super::timers::Timers;
 use super::timers::moving::{self, CarriedTimer};
 use super::watches::{self, Watches};
 use crate::child::context::Context;
@@ -196,7 +195,7 @@ pub(super) fn report_left_behind<C: Child>(ctx: &Context<C>, mailbox: &Mailbox, 
 
     // No snapshot has the timers without a name.
     let timers = ctx.background.as_ref().map(|background| &background.timers);
-    count_lost(ctx, DropCause::Timer, timers.map_or(0, Timers::late_one_shots));
+    count_lost(ctx, DropCause::Timer, timers.map_or(0, |timers| timers.late_one_shots().count()));
 
     if *why == Moved {
         if let Some(timers) = timers {

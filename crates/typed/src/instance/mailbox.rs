@@ -36,6 +36,7 @@ use crate::instance::direct::remote::SharedShortcut;
 use crate::instance::overload::CallWindow;
 use crate::instance::own_casts::OwnCasts;
 use crate::instance::progress::{Blocking, CallbackProgress, OpenTasks, SnapshotProgress};
+use crate::instance::timers::awaited::MoveBeginning;
 
 /// After this many direct casts to one mailbox, the sender yields, so that the child gets a chance to run even if both
 /// share a thread.
@@ -83,6 +84,8 @@ pub(crate) enum NextAction {
     Role(Role, Token),
     /// Prepare the child's state for a successor, and handle no more messages.
     Freeze(Freeze),
+    /// A move waits for the instance's running work.
+    MoveBegins(MoveBeginning),
     /// The snapshot is needed now, so wait no longer for running work.
     CutWork,
     /// Adopt or merge the state of another copy of the child.
@@ -187,6 +190,7 @@ struct PendingCommands {
     role: Option<(Role, Token)>,
     freeze: Option<Freeze>,
     accept_state: Option<AcceptState>,
+    move_beginning: Option<MoveBeginning>,
     cut_work: bool,
     /// The latest time until which a stop for a move may wait for running work.
     work_by: Option<Time>,
@@ -319,6 +323,11 @@ impl Mailbox {
         self.state().commands.as_ref()?.work_by
     }
 
+    /// Lets the instance choose the timers that its move waits for.
+    pub(crate) fn announce_move(&self, beginning: MoveBeginning) {
+        self.command(|commands| commands.move_beginning = Some(beginning));
+    }
+
     /// Ends a frozen instance's wait for its running work.
     pub(crate) fn cut_work(&self) {
         self.command(|commands| commands.cut_work = true);
@@ -360,6 +369,7 @@ impl Mailbox {
     pub(crate) fn begin(&self, token: Token) {
         self.command(|commands| {
             commands.freeze = None;
+            commands.move_beginning = None;
             commands.cut_work = false;
             commands.begin = Some(token);
         });
@@ -601,6 +611,9 @@ impl PendingCommands {
             return Some(NextAction::AcceptState(take));
         }
 
+        if let Some(beginning) = self.move_beginning.take() {
+            return Some(NextAction::MoveBegins(beginning));
+        }
         if let Some(freeze) = self.freeze.take() {
             return Some(NextAction::Freeze(freeze));
         }

@@ -71,6 +71,7 @@ mod spans;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timers;
+mod unreceived;
 mod watches;
 
 use std::any::Any;
@@ -516,6 +517,7 @@ impl<C: Child> LiveInstance<C> {
                 ctx.set_token(token);
                 if let Some(background) = &mut ctx.background {
                     background.grace = None;
+                    background.timers.forget_move();
                 }
                 Box::pin(beginning::begin_serving(child, ctx, mailbox))
             }
@@ -524,6 +526,10 @@ impl<C: Child> LiveInstance<C> {
                 Box::pin(ready(Outcome::Done))
             }
             Todo::Inbox(NextAction::Release) => Box::pin(ready(Outcome::Done)),
+            Todo::Inbox(NextAction::MoveBegins(beginning)) => {
+                ctx.note_move(beginning);
+                Box::pin(ready(Outcome::Done))
+            }
             Todo::Inbox(NextAction::CutWork) => {
                 ctx.cut_wait_for_work();
                 Box::pin(ready(Outcome::Done))
@@ -615,6 +621,7 @@ async fn handle_message<C: Child>(
     }
 
     let is_encoded = matches!(caller, Some(Caller::Encoded(..)));
+    let deadline = ctx.call_deadline;
     // Pass the reply through a variable: as the future's output it would be moved through the layers of `guarded`,
     // which measurably slows a local call.
     let mut reply = None;
@@ -628,14 +635,14 @@ async fn handle_message<C: Child>(
 
     let outcome = match guarded(mailbox, handle).await {
         Ok(()) => {
-            if let Some(deferred) = ctx.deferred_replies() {
-                caller = caller.and_then(|caller| deferred.bind(caller));
-            }
-
-            if let Some(caller) = caller
-                && let Some(reply) = reply
-            {
-                caller.reply(ctx.hub(), ctx.sequence(), Ok(reply));
+            let is_deferred = ctx.deferred_replies().is_some_and(|deferred| deferred.bind(&mut caller));
+            if !is_deferred && let Some(reply) = reply {
+                if C::__is_error(&reply) && caller.as_ref().is_none_or(|it| it.has_gone(ctx.hub(), deadline)) {
+                    unreceived::report_reply::<C>(ctx.hub(), ctx.id(), &reply);
+                }
+                if let Some(caller) = caller {
+                    caller.reply(ctx.hub(), ctx.sequence(), Ok(reply));
+                }
             }
 
             Outcome::Done

@@ -96,7 +96,7 @@ impl PeerWatch {
         Self { members, peer }
     }
 
-    fn is_lost(&self) -> bool {
+    pub(super) fn is_lost(&self) -> bool {
         self.is_lost_in(&self.members.clone().latest())
     }
 

@@ -8,17 +8,22 @@ use std::task::{Context, Poll, Waker};
 
 use process_hub_core::Time;
 use process_hub_core::driver::{CallKey, ChildEvent};
+use process_hub_core::spec::ChildSpec;
 use smol_str::SmolStr;
 
 use crate::child::codec::{self, Encoding};
 use crate::child::{Child, Reason, truncated};
 use crate::instance::direct::message::{AnyCall, Call};
 use crate::instance::direct::remote::SharedShortcut;
-use crate::instance::presence::Presence;
+use crate::instance::presence::{NO_DEADLINE, Presence};
+use crate::instance::unreceived;
 use crate::shared::Hub;
 
 /// A reply, or why there is none.
 type Outcome<R> = Result<R, SmolStr>;
+
+/// The failure of a call whose responder was dropped.
+const DROPPED: &str = "it was handled, but the child dropped its responder without a reply";
 
 /// Returns whether the caller still waited.
 type SendReply<R> = Box<dyn FnOnce(Outcome<R>) -> bool + Send + Sync>;
@@ -29,7 +34,7 @@ type SendReply<R> = Box<dyn FnOnce(Outcome<R>) -> bool + Send + Sync>;
 ///
 /// The responder is *closed* once no caller waits for it: the call has timed out, the caller's node is lost, or the
 /// instance has ended. A caller on the child's node usually closes it sooner, by dropping the call. A closed responder
-/// does nothing, keeps no child from being idle, and delays no move.
+/// sends nothing, keeps no child from being idle, and delays no move. The node logs an error that such a responder gets.
 #[cfg_attr(not(doctest), doc = include_str!("../examples/responder.md"))]
 #[must_use = "the call fails if its responder is dropped"]
 pub struct Responder<R> {
@@ -96,7 +101,7 @@ impl<R> Responder<R> {
 
 impl<R> Drop for Responder<R> {
     fn drop(&mut self) {
-        self.finish(Err(SmolStr::new_static("it was handled, but the child dropped its responder without a reply")));
+        self.finish(Err(SmolStr::new_static(DROPPED)));
     }
 }
 
@@ -141,6 +146,17 @@ impl<C: Child> Caller<C> {
         }
     }
 
+    /// Whether this node knows that a reply would reach no one. A caller off the direct path may have gone sooner.
+    pub(super) fn has_gone(&self, hub: &Hub, deadline: Time) -> bool {
+        match self {
+            Caller::Direct(call) => !call.is_awaited(),
+            Caller::Encoded(call, ..) => {
+                let peer = hub.shared().node.watch_peer(&call.caller);
+                hub.runtime().now() >= deadline || peer.is_some_and(|peer| peer.is_lost())
+            }
+        }
+    }
+
     /// Ends a call whose caller has gone. The core must learn of that, since an open call keeps its child awake.
     fn forget(self, hub: &Hub, sequence: u64) {
         match self {
@@ -151,10 +167,38 @@ impl<C: Child> Caller<C> {
     }
 }
 
+/// The instance that has made a responder. The responder may outlive it.
+struct Origin {
+    hub: Hub,
+    spec: Arc<ChildSpec>,
+    sequence: u64,
+}
+
+/// Whether the child has answered with an error. Dropping a responder is the usual way to ignore a cast.
+fn is_error<C: Child>(outcome: &Outcome<C::Reply>) -> bool {
+    match outcome {
+        Ok(reply) => C::__is_error(reply),
+        Err(text) => text != DROPPED,
+    }
+}
+
+impl Origin {
+    /// Reports an outcome that reaches no caller, if it is an error.
+    fn report_unreceived<C: Child>(&self, outcome: &Outcome<C::Reply>) {
+        if !is_error::<C>(outcome) {
+            return;
+        }
+
+        match outcome {
+            Ok(reply) => unreceived::report_reply::<C>(&self.hub, &self.spec.id, reply),
+            Err(error) => unreceived::report(&self.hub, C::KIND, &self.spec.id, None, error),
+        }
+    }
+}
+
 /// The calls that an instance has handled and not answered.
 pub(crate) struct DeferredReplies<C: Child> {
-    hub: Hub,
-    sequence: u64,
+    origin: Arc<Origin>,
     state: Mutex<State<C>>,
 }
 
@@ -175,40 +219,54 @@ struct Unbound<C: Child> {
 }
 
 impl<C: Child> DeferredReplies<C> {
-    pub(crate) fn new(hub: Hub, sequence: u64) -> Self {
+    pub(crate) fn new(hub: Hub, spec: Arc<ChildSpec>, sequence: u64) -> Self {
         let state = State { last_responder: 0, unbound: None, callers: BTreeMap::new(), waker: None };
-        Self { hub, sequence, state: Mutex::new(state) }
+        Self { origin: Arc::new(Origin { hub, spec, sequence }), state: Mutex::new(state) }
     }
 
     pub(crate) fn responder(self: &Arc<Self>, deadline: Time) -> Responder<C::Reply> {
         self.discard_unbound();
-        let presence = Arc::new(Presence::new(self.hub.runtime().clone(), deadline));
+        let presence = Arc::new(Presence::new(self.origin.hub.runtime().clone(), deadline));
         let mut state = self.state();
         state.last_responder += 1;
         state.unbound = Some(Unbound { presence: presence.clone(), early: None });
 
         let deferred = Arc::downgrade(self);
+        let origin = self.origin.clone();
         let number = state.last_responder;
-        let send = move |outcome| deferred.upgrade().is_some_and(|deferred| deferred.reply(number, outcome));
+        let send = move |outcome| match deferred.upgrade() {
+            Some(deferred) => deferred.reply(number, outcome),
+            None => {
+                origin.report_unreceived::<C>(&outcome);
+                false
+            }
+        };
         Responder { send: Some(Box::new(send)), presence: Some(presence) }
     }
 
     /// Closes a responder that is not bound to any caller, because it was created while no call was being handled.
     pub(crate) fn discard_unbound(&self) {
-        let unbound = self.state().unbound.take();
-        if let Some(unbound) = unbound {
-            unbound.presence.close();
-        }
+        self.bind(&mut None);
     }
 
-    /// Binds the caller to the responder that `handle` has created. Returns the caller if `handle` created none.
-    pub(crate) fn bind(&self, caller: Caller<C>) -> Option<Caller<C>> {
+    /// Gives the caller, if there is one, to the responder that `handle` has created. Returns false if `handle` has created
+    /// none.
+    pub(crate) fn bind(&self, caller: &mut Option<Caller<C>>) -> bool {
         let mut state = self.state();
-        let Some(Unbound { presence, early }) = state.unbound.take() else { return Some(caller) };
+        let Some(Unbound { presence, early }) = state.unbound.take() else { return false };
+        let Some(caller) = caller.take() else {
+            drop(state);
+            presence.close();
+            if let Some(outcome) = early {
+                self.origin.report_unreceived::<C>(&outcome);
+            }
+            return true;
+        };
+
         if let Some(outcome) = early {
             drop(state);
             self.answer(caller, &presence, outcome);
-            return None;
+            return true;
         }
 
         match &caller {
@@ -219,7 +277,7 @@ impl<C: Child> DeferredReplies<C> {
                 call.share_presence(&presence);
             }
             Caller::Encoded(call, ..) => {
-                if let Some(peer) = self.hub.shared().node.watch_peer(&call.caller) {
+                if let Some(peer) = self.origin.hub.shared().node.watch_peer(&call.caller) {
                     presence.set_peer(peer);
                 }
             }
@@ -227,7 +285,7 @@ impl<C: Child> DeferredReplies<C> {
 
         let number = state.last_responder;
         state.callers.insert(number, (caller, presence));
-        None
+        true
     }
 
     /// Ready when every call is answered.
@@ -248,7 +306,7 @@ impl<C: Child> DeferredReplies<C> {
     pub(crate) fn forget_closed(&self) {
         let closed = Vec::from_iter(self.state().callers.extract_if(.., |_, (_, presence)| presence.is_closed()));
         for (_, (caller, _)) in closed {
-            caller.forget(&self.hub, self.sequence);
+            caller.forget(&self.origin.hub, self.origin.sequence);
         }
     }
 
@@ -263,22 +321,33 @@ impl<C: Child> DeferredReplies<C> {
             return is_sent;
         }
 
-        if number != state.last_responder {
-            return false;
+        if number == state.last_responder
+            && let Some(unbound) = &mut state.unbound
+        {
+            unbound.early = Some(outcome);
+            return !unbound.presence.is_closed();
         }
-        let Some(unbound) = &mut state.unbound else { return false };
-        unbound.early = Some(outcome);
-        !unbound.presence.is_closed()
+
+        drop(state);
+        self.origin.report_unreceived::<C>(&outcome);
+        false
     }
 
     /// Returns whether the caller still waited. Either way, it waits no longer.
     fn answer(&self, caller: Caller<C>, presence: &Presence, outcome: Outcome<C::Reply>) -> bool {
         let is_awaited = !presence.is_closed();
         presence.close();
+
+        // The presence knows the deadline, but nothing else of a caller that was never bound.
+        let Origin { hub, sequence, .. } = &*self.origin;
+        if is_error::<C>(&outcome) && (!is_awaited || caller.has_gone(hub, NO_DEADLINE)) {
+            self.origin.report_unreceived::<C>(&outcome);
+        }
+
         if is_awaited {
-            caller.reply(&self.hub, self.sequence, outcome);
+            caller.reply(hub, *sequence, outcome);
         } else {
-            caller.forget(&self.hub, self.sequence);
+            caller.forget(hub, *sequence);
         }
         is_awaited
     }

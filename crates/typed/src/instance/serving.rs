@@ -120,11 +120,15 @@ impl<C: Child> Context<C> {
     }
 
     pub(crate) fn sources(&mut self) -> &mut Sources<Event<C>> {
-        self.background.get_or_insert_default().sources.get_or_insert_default()
+        self.background
+            .get_or_insert_default()
+            .sources
+            .get_or_insert_default()
+            .get_mut()
     }
 
     fn used_sources(&mut self) -> Option<&mut Sources<Event<C>>> {
-        self.background.as_mut()?.sources.as_deref_mut()
+        Some(self.background.as_mut()?.sources.as_mut()?.get_mut())
     }
 
     fn queued_results(&self) -> usize {

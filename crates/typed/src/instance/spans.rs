@@ -47,9 +47,7 @@ impl<C: Child> LiveInstance<C> {
             Todo::Inbox(NextAction::Begin(_)) if has_begin_serving::<C>() => Callback::Run,
             Todo::Inbox(NextAction::Role(..)) => Callback::RoleChanged,
             // After a grace, `prepare_handover` runs as `Todo::Prepare`.
-            Todo::Inbox(NextAction::Freeze(_)) if self.ctx.deferred_replies().is_none() && !self.ctx.has_work() => {
-                Callback::PrepareHandover
-            }
+            Todo::Inbox(NextAction::Freeze(_)) if !self.ctx.needs_grace_of_snapshot() => Callback::PrepareHandover,
             Todo::Prepare(_) => Callback::PrepareHandover,
             Todo::Inbox(NextAction::AcceptState(AcceptState { state, why, .. })) if !state.is_empty() => {
                 if *why == StateUse::Handover {

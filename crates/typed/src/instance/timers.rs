@@ -1,5 +1,6 @@
 //! The timers of one instance: messages to itself, kept in its own task.
 
+pub(crate) mod awaited;
 pub(crate) mod moving;
 mod named;
 
@@ -11,8 +12,10 @@ use std::time::Duration;
 
 use process_hub_core::__private::compact::CompactMap;
 use process_hub_core::Time;
+use sync_wrapper::SyncWrapper;
 
-use self::named::NamedTimers;
+use self::awaited::Awaited;
+use self::named::Named;
 use crate::instance::awake::Awake;
 use crate::observe::witness::{Narrator, Topic};
 use crate::runtime::{AnyRuntime, BoxFuture};
@@ -26,8 +29,8 @@ pub struct TimerKey {
 pub(crate) type MakeMessage<M> = Box<dyn FnMut() -> M + Send>;
 
 enum TimerKind<M> {
-    Once(M),
-    Every(Duration, MakeMessage<M>),
+    Once(SyncWrapper<M>),
+    Every(Duration, SyncWrapper<MakeMessage<M>>),
     Named(Box<str>),
 }
 
@@ -58,8 +61,9 @@ pub(crate) struct Timers<M> {
     next: u64,
     /// The first number after `start`. A successor sets the earlier timers again.
     first_late: u64,
-    named: Option<Box<NamedTimers<M>>>,
-    sleep: Option<(Time, BoxFuture<()>)>,
+    awaited: Awaited,
+    named: Option<Box<Named<M>>>,
+    sleep: Option<(Time, SyncWrapper<BoxFuture<()>>)>,
     pub(crate) narrator: Narrator,
 }
 
@@ -70,6 +74,7 @@ impl<M> Default for Timers<M> {
             index: None,
             next: 0,
             first_late: 0,
+            awaited: Awaited::ALL,
             named: None,
             sleep: None,
             narrator: Narrator::default(),
@@ -81,30 +86,43 @@ impl<M> Timers<M> {
     pub(crate) fn once(&mut self, now: Time, span: Duration, message: M) -> TimerKey {
         self.narrator
             .note_on(Topic::Timer(span), format_args!("sets timer {} for {span:?}", self.next));
-        self.insert(now + span, TimerKind::Once(message))
+        self.awaited.note_set(now + span, self.next);
+        self.insert(now + span, TimerKind::Once(SyncWrapper::new(message)))
     }
 
     pub(crate) fn every(&mut self, now: Time, period: Duration, make: MakeMessage<M>) -> TimerKey {
         self.narrator
             .note_on(Topic::Timer(period), format_args!("sets timer {} for every {period:?}", self.next));
-        self.insert(now + period, TimerKind::Every(period, make))
+        self.insert(now + period, TimerKind::Every(period, SyncWrapper::new(make)))
     }
 
     pub(super) fn set_idle(&mut self, at: Time, message: M) {
-        self.schedule(at, IDLE_TIMER, TimerKind::Once(message));
+        self.schedule(at, IDLE_TIMER, TimerKind::Once(SyncWrapper::new(message)));
     }
 
     pub(super) fn mark_started(&mut self) {
         self.first_late = self.next;
+        self.awaited = Awaited::ALL;
     }
 
-    /// The pending timers of `run_after` that a successor's `start` does not set again.
-    pub(super) fn late_one_shots(&self) -> usize {
-        let late = self.first_late..IDLE_TIMER;
-        self.due
+    /// The due times and numbers of the pending timers of `run_after` that a successor's `start` does not set again.
+    pub(super) fn late_one_shots(&self) -> impl Iterator<Item = (Time, u64)> {
+        let late = self
+            .due
             .iter()
-            .filter(|((_, number), kind)| late.contains(number) && matches!(kind, TimerKind::Once(_)))
-            .count()
+            .filter(|((_, number), kind)| self.is_late_one_shot(*number, kind));
+        late.map(|(key, _)| *key)
+    }
+
+    fn is_late_one_shot(&self, number: u64, kind: &TimerKind<M>) -> bool {
+        (self.first_late..IDLE_TIMER).contains(&number) && matches!(kind, TimerKind::Once(_))
+    }
+
+    /// Call this for each timer that has fired or was cancelled.
+    fn note_end(&mut self, at: Time, number: u64, kind: &TimerKind<M>) {
+        if self.is_late_one_shot(number, kind) {
+            self.awaited.note_end(at, number);
+        }
     }
 
     /// Tells a simulation of the timers that a move drops, and that the successor's `start` does not set again.
@@ -134,15 +152,18 @@ impl<M> Timers<M> {
 
     pub(crate) fn cancel(&mut self, timer: TimerKey) {
         self.narrator.note(format_args!("cancels timer {}", timer.number));
-        if self.index.is_none() && self.due.len() <= MAX_SCANNED {
-            return self.due.retain(|(_, number), kind| *number != timer.number || kind.is_named());
-        }
+        let due = if self.index.is_none() && self.due.len() <= MAX_SCANNED {
+            self.due.keys().find(|(_, number)| *number == timer.number).map(|(at, _)| *at)
+        } else {
+            let build = || Box::new(DueTimeIndex(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
+            self.index.get_or_insert_with(build).0.remove(&timer.number)
+        };
 
-        let build = || Box::new(DueTimeIndex(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
-        if let Some(at) = self.index.get_or_insert_with(build).0.remove(&timer.number)
+        if let Some(at) = due
             && !self.due.get(&(at, timer.number)).is_some_and(TimerKind::is_named)
+            && let Some(kind) = self.due.remove(&(at, timer.number))
         {
-            self.due.remove(&(at, timer.number));
+            self.note_end(at, timer.number, &kind);
         }
     }
 
@@ -163,11 +184,11 @@ impl<M> Timers<M> {
             }
 
             if self.sleep.as_ref().is_none_or(|(until, _)| *until != at) {
-                self.sleep = Some((at, runtime.sleep_until(at)));
+                self.sleep = Some((at, SyncWrapper::new(runtime.sleep_until(at))));
             }
 
             let Some((_, sleep)) = &mut self.sleep else { return Poll::Pending };
-            if Pin::new(sleep).poll(cx).is_pending() {
+            if Pin::new(sleep.get_mut()).poll(cx).is_pending() {
                 return Poll::Pending;
             }
 
@@ -191,11 +212,12 @@ impl<M> Timers<M> {
             index.0.remove(&number);
         }
 
+        self.note_end(at, number, &due);
         match due {
-            TimerKind::Once(message) => message,
+            TimerKind::Once(message) => message.into_inner(),
             TimerKind::Named(name) => self.fire_named(name, now).expect("the timer is pending"),
             TimerKind::Every(period, mut make) => {
-                let message = make();
+                let message = make.get_mut()();
                 self.schedule(at + to_next_tick(at, period, now), number, TimerKind::Every(period, make));
                 message
             }

@@ -100,6 +100,9 @@ counters! {
     // Manual: Counted for ordinary kinds of the macro `child`
     /// Replies that were a method's `Err`.
     error_replies,
+    // Manual: See [errors without a caller](../children/messaging.md#errors-without-a-caller)
+    /// Errors of methods and responders that have reached no caller.
+    errors_unreceived,
     /// Hook handlers that panicked, timed out, or returned an invalid spec.
     hook_handlers_failed,
     /// Hook handlers that panicked.

@@ -14,6 +14,7 @@ use process_hub_core::__private::Held;
 use process_hub_core::driver::DropCause;
 use process_hub_core::id::{ChildId, HubId};
 use serde::{Deserialize, Serialize};
+use sync_wrapper::SyncWrapper;
 
 use super::follow::Cursor;
 use super::ring::{self, Chunk, Reader};
@@ -68,7 +69,7 @@ pub(crate) struct Subscribed<C: Child> {
 
 enum Reading {
     /// This node has yet to open the publisher's hub.
-    AwaitingHub(Box<(Bookmark, BoxFuture<Option<Hub>>)>),
+    AwaitingHub(Box<(Bookmark, SyncWrapper<BoxFuture<Option<Hub>>>)>),
     Open(Reader, Place),
 }
 
@@ -111,7 +112,9 @@ impl Reading {
         match self {
             Self::AwaitingHub(waiting) => {
                 let (bookmark, hub) = &mut **waiting;
-                let Some(hub) = ready!(hub.as_mut().poll(cx)) else { return Poll::Ready(Polled::HubIsMissing) };
+                let Some(hub) = ready!(hub.get_mut().as_mut().poll(cx)) else {
+                    return Poll::Ready(Polled::HubIsMissing);
+                };
                 *self = Self::open(&hub, publisher, std::mem::take(bookmark));
                 self.poll(publisher, cx)
             }
@@ -270,7 +273,7 @@ impl<C: Child> Context<C> {
             Some(hub) => Reading::open(hub, &key.1, bookmark),
             None => {
                 let opened = await_hub(self.hub(), key.0.clone(), self.node_time() + HUB_TIMEOUT);
-                Reading::AwaitingHub(Box::new((bookmark, Box::pin(opened))))
+                Reading::AwaitingHub(Box::new((bookmark, SyncWrapper::new(Box::pin(opened)))))
             }
         };
 

@@ -63,7 +63,7 @@ pub(crate) const MAX_VALUE: usize = 4 << 10;
 pub trait Presence: Child + Publisher {
     /// The value that a subscriber brings, such as its user. It is encoded with the names of its fields, in at most
     /// 4 KiB.
-    type Subscriber: Serialize + DeserializeOwned + Clone + Send + 'static;
+    type Subscriber: Serialize + DeserializeOwned + Clone + Send + Sync + 'static;
 
     /// Called between two messages. The subscriber is in [`Context::subscribers`] already, and gets the events that this
     /// callback publishes.
@@ -96,7 +96,7 @@ type Decode = fn(&mut dyn Any, SubscriberId, &[u8]) -> Result<(), CodecError>;
 /// An instance's subscribers. The types are erased, because the instance's code knows only that its kind is a `Child`.
 pub(crate) struct Roster {
     /// The kind's `Values`.
-    values: Box<dyn Any + Send>,
+    values: Box<dyn Any + Send + Sync>,
     /// Adds an encoded value to `values`.
     decode: Decode,
     /// The events for single subscribers from a time in which the instance does not serve, and may never again.

@@ -11,6 +11,8 @@ mod mailboxes;
 mod overflow;
 mod passivation;
 mod resources;
+mod shared_context;
 pub(crate) mod start_cause;
 pub(crate) mod timers;
+mod unreceived_errors;
 mod watches;

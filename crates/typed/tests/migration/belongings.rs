@@ -197,6 +197,40 @@ fn an_interval_keeps_its_period_through_moves_until_it_is_cancelled() {
     assert_eq!(owner.call(Order::Read), ["tick"; 3]);
 }
 
+/// An owner whose first `start` ticks every hour, and whose later ones every `period`.
+fn owner_before_a_release(period: Duration) -> TestChild<Owner> {
+    let in_next_start = vec![Order::Interval("tick".into(), period)];
+    TestChild::start("o", Plan { in_next_start, ..plan(true, [Order::Interval("tick".into(), HOUR)]) })
+}
+
+#[test]
+fn a_new_period_of_start_counts_from_the_last_tick() {
+    for (period, left) in [(HOUR * 3, HOUR * 5 / 2), (HOUR * 3 / 4, HOUR / 4), (HOUR / 5, HOUR / 10)] {
+        let mut owner = owner_before_a_release(period);
+        owner.advance(HOUR / 2);
+        for _ in 0..2 {
+            owner.hand_over().unwrap();
+            assert_eq!(owner.with(|_, ctx| ctx.time_left("tick")), Some(left));
+        }
+
+        owner.advance(left);
+        assert_eq!(owner.with(|_, ctx| ctx.time_left("tick")), Some(period));
+    }
+}
+
+#[test]
+fn a_period_that_a_call_has_chosen_stays() {
+    for (chosen, after_the_move) in [(SECOND * 7, SECOND * 7), (HOUR, HOUR * 2)] {
+        let mut owner = owner_before_a_release(HOUR * 2);
+        owner.call(Order::Cancel("tick".into()));
+        owner.call(Order::Interval("tick".into(), chosen));
+        for _ in 0..2 {
+            owner.hand_over().unwrap();
+            assert_eq!(owner.with(|_, ctx| ctx.time_left("tick")), Some(after_the_move));
+        }
+    }
+}
+
 /// In Dapr, the missed ticks of a reminder pile up (dapr/dapr#4500).
 #[test]
 fn an_interval_skips_the_ticks_that_a_slow_move_has_missed() {

@@ -1,5 +1,6 @@
 //! Children that move, with their state and belongings.
 
+mod awaited_timers;
 mod belongings;
 mod busy_children;
 mod crossings;

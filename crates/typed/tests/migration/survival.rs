@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::{FutureExt, stream};
+use process_hub_typed::__private::spawn_helper;
 use process_hub_typed::prelude::*;
 use process_hub_typed::{NodeHandle, Subscription};
 use serde::{Deserialize, Serialize};
@@ -27,6 +28,7 @@ enum Load {
     Nothing,
     Replies,
     Tasks,
+    Timers,
 }
 
 /// Notes each of its parts that has come to its end.
@@ -47,6 +49,7 @@ enum Order {
     /// Makes one of each part, with this other child where one is needed.
     Equip(String, Option<Refusal>),
     Spawn(Duration, String),
+    RunAfter(Duration, String),
     ReplyAfter(Duration),
     Work {
         panics: bool,
@@ -71,7 +74,7 @@ impl Subject {
 
     fn equip(&mut self, ctx: &mut Context<Self>) {
         ctx.set_timer("t", LONG, Order::Note("named timers".into()));
-        ctx.run_after(LONG, |_, ctx| note(ctx, "unnamed timers"));
+        ctx.run_every(LONG, |_, ctx| note(ctx, "`run_every`"));
         ctx.attach_task(ctx.sleep(LONG), |_, (), ctx| note(ctx, "attached streams and tasks"));
         ctx.attach_messages(stream::once(ctx.sleep(LONG).map(|()| Order::Note("attached streams and tasks".into()))));
 
@@ -115,9 +118,11 @@ impl Child for Subject {
                 self.equip(ctx);
             }
             Order::Spawn(span, text) => ctx.spawn(ctx.sleep(span), move |_, (), ctx| note(ctx, &text)),
+            Order::RunAfter(span, text) => _ = ctx.run_after(span, move |_, ctx| note(ctx, &text)),
             Order::ReplyAfter(span) => {
                 let responder = ctx.reply_later();
-                ctx.run_after(span, |_, _| _ = responder.send(()));
+                // A move would wait for a task or a timer.
+                spawn_helper(ctx, ctx.sleep(span), |_, (), _| _ = responder.send(()));
             }
             Order::Work { panics } => {
                 ctx.sleep(SHORT / 2).await;
@@ -181,7 +186,7 @@ impl Seen {
             "running handler" if self.has_handler_replied => "finishes",
             "running handler" => "lost",
             "deferred replies" => of_both(self.deferred, "grace"),
-            "tasks" => of_both([count("short task") == 1, count("long task") == 1], "awaited"),
+            "tasks" | "`run_after`" => of_both([count("short work") == 1, count("long work") == 1], "awaited"),
             "subscribers" => match self.updates[..] {
                 [Update::Event(1, _), Update::Event(2, _)] => "kept",
                 [Update::Event(1, _), Update::Gap, .., Update::Event(1, _)] => "gap",
@@ -238,9 +243,10 @@ async fn run(event: Event, is_hot: bool, load: Load) -> Seen {
 
     let mut long = LONG;
     let mut move_timeout = LONG / 4;
-    if load == Load::Tasks {
-        subject.call(Order::Spawn(SHORT, "short task".into())).await.unwrap();
-        subject.call(Order::Spawn(LONG_TASK, "long task".into())).await.unwrap();
+    if matches!(load, Load::Tasks | Load::Timers) {
+        let order = if load == Load::Tasks { Order::Spawn } else { Order::RunAfter };
+        subject.call(order(SHORT, "short work".into())).await.unwrap();
+        subject.call(order(LONG_TASK, "long work".into())).await.unwrap();
         long = LONG_TASK;
         move_timeout = LONG_TASK * 2 / 3;
     }
@@ -306,18 +312,20 @@ fn table() -> Vec<(&'static str, Vec<&'static str>)> {
 #[tokio::test(start_paused = true)]
 async fn each_cell_of_the_table_holds() {
     let table = table();
-    assert_eq!(table.len(), 12);
+    assert_eq!(table.len(), 13);
 
     let mut wrong = Vec::new();
     for (column, event) in COLUMNS.into_iter().enumerate() {
         for is_hot in [true, false] {
             let deferring = run(event, is_hot, Load::Replies).await;
             let working = run(event, is_hot, Load::Tasks).await;
+            let timing = run(event, is_hot, Load::Timers).await;
             let plain = run(event, is_hot, Load::Nothing).await;
             for (row, cells) in &table {
                 let seen = match *row {
                     "deferred replies" => &deferring,
                     "tasks" => &working,
+                    "`run_after`" => &timing,
                     _ => &plain,
                 };
                 let found = seen.cell(row);

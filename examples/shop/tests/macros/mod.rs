@@ -11,9 +11,9 @@ mod rejections;
 
 use std::time::Duration;
 
+use process_hub::NodeHandle;
 use process_hub::durable::store::Memory;
 use process_hub::prelude::*;
-use process_hub::{HubBuilder, NodeHandle};
 
 /// Long enough for a starved machine.
 const TIMEOUT: Duration = Duration::from_secs(600);

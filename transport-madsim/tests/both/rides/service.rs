@@ -136,7 +136,8 @@ impl Ride {
         self.arrives_at = Some(ctx.wall_clock() + TRIP);
 
         if has(Bug::UnnamedTimer, ctx) {
-            ctx.run_after(TRIP, Self::arrive);
+            // A move would wait for `run_after`.
+            ctx.run_every(TRIP, Self::arrive);
         } else {
             ctx.set_timer("arrive", TRIP, RideMessage::Arrive);
         }

@@ -11,6 +11,7 @@
 //! | `start_cause` | derives why an instance starts |
 //! | `takeovers` | delays a start while a lost node may return |
 //! | `self_waits` | finds the waits of a callback that need its own end |
+//! | `move_notices` | tells the instances with running work that their move has begun |
 //! | `snapshots` | reports the snapshots that take a while |
 //! | `room` | reports the room in a mailbox to the core, and knows which instances cannot wait long for room |
 //! | `holds` | pauses the instances that may lose in a heal |
@@ -21,6 +22,7 @@
 mod blocked;
 mod holds;
 mod inspection;
+mod move_notices;
 mod room;
 #[cfg(test)]
 pub(super) mod sabotage;
@@ -99,6 +101,8 @@ struct Instance {
     is_standby: bool,
     /// Whether the instance was asked to begin serving at the end of a move.
     has_begun: bool,
+    /// The instance's latest report of its running work.
+    has_work: bool,
     token_counter: u64,
     /// The number of the handover attempt for which the instance is frozen. Cleared when the instance begins to serve again.
     frozen_attempt: Option<u32>,
@@ -334,6 +338,7 @@ impl Children {
             has_started: false,
             is_standby: standby,
             has_begun: false,
+            has_work: false,
             token_counter: token.counter,
             frozen_attempt: None,
             aborted_attempt: None,
@@ -586,6 +591,7 @@ impl Children {
                 instance.has_started = true;
                 local.hub.shared().node.stats.children_started.increment();
             }
+            ChildEvent::Working { has_work } => instance.note_work(node, hub, sequence, *has_work),
             // A message may have arrived since the report. Once the route is closed, only the core can deliver another.
             ChildEvent::Idle => {
                 local.close_route(sequence);

@@ -103,6 +103,11 @@ impl<C: Child> Call<C> {
         }
     }
 
+    /// Whether the caller still waits for the reply to the message that was taken.
+    pub(crate) fn is_awaited(&self) -> bool {
+        matches!(self.state().stage, Stage::Taken)
+    }
+
     /// Gives the message that was taken back to the caller.
     pub(crate) fn refuse(&self, message: C::Message) {
         let mut state = self.state();

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::__private::Held;
+use process_hub_core::__private::compact::CompactMap;
 use process_hub_core::Time;
 use smol_str::SmolStr;
+use sync_wrapper::SyncWrapper;
 
 use super::{MIN_PERIOD, TimerKind, Timers, to_next_tick};
 use crate::child::codec;
@@ -18,6 +20,18 @@ pub(super) type Trail = Vec<(u64, u64)>;
 
 pub(crate) type NamedTimers<M> = Held<SmolStr, NamedTimer<M>>;
 
+pub(super) struct Named<M> {
+    pub(super) held: NamedTimers<M>,
+    /// The periods that the instance has set before it served.
+    pub(super) start_periods: CompactMap<SmolStr, Duration>,
+}
+
+impl<M> Default for Named<M> {
+    fn default() -> Self {
+        Self { held: Held::default(), start_periods: CompactMap::default() }
+    }
+}
+
 pub(crate) struct NamedTimer<M> {
     pub(super) at: Time,
     pub(super) number: u64,
@@ -26,7 +40,7 @@ pub(crate) struct NamedTimer<M> {
 }
 
 pub(super) enum Sends<M> {
-    Once(M),
+    Once(SyncWrapper<M>),
     /// A message need not be `Clone`, so each tick decodes its own.
     Every {
         period: Duration,
@@ -61,11 +75,11 @@ impl<M> Timers<M> {
         self.remove_named(&name);
         let number = self.insert(at, TimerKind::Named(name.as_str().into())).number;
         let timer = NamedTimer { at, number, sends, trail };
-        self.named.get_or_insert_default().open.insert(name, timer);
+        self.named.get_or_insert_default().held.open.insert(name, timer);
     }
 
     pub(super) fn remove_named(&mut self, name: &str) -> Option<Sends<M>> {
-        let timer = self.named.as_mut()?.open.remove(name)?;
+        let timer = self.named.as_mut()?.held.open.remove(name)?;
         self.due.remove(&(timer.at, timer.number));
         if let Some(index) = &mut self.index {
             index.0.remove(&timer.number);
@@ -75,10 +89,10 @@ impl<M> Timers<M> {
 
     /// Returns the message of a timer that has just left `due`, and schedules the next tick of an interval.
     pub(super) fn fire_named(&mut self, name: Box<str>, now: Time) -> Option<M> {
-        let timer = self.named.as_mut()?.open.get_mut(&*name)?;
+        let timer = self.named.as_mut()?.held.open.get_mut(&*name)?;
         let Sends::Every { period, encoded, decode } = &timer.sends else {
             let Sends::Once(message) = self.remove_named(&name)? else { return None };
-            return Some(message);
+            return Some(message.into_inner());
         };
         let message = decode(encoded);
 
@@ -107,11 +121,12 @@ impl<C: Child> Context<C> {
         self.timers()
             .narrator
             .note_on(Topic::Timer(span), format_args!("sets timer {name:?} for {span:?}"));
-        self.set_named_timer(name, span, Sends::Once(Event::Message(message)));
+        self.set_named_timer(name, span, Sends::Once(SyncWrapper::new(Event::Message(message))));
     }
 
     /// Like [`Context::set_timer`], but sends `message` every `period`, first after one period, until
-    /// [`Context::cancel_timer`]. A move does not begin the period again.
+    /// [`Context::cancel_timer`]. A move does not begin the period again. If a successor's [`Child::start`] sets another
+    /// period, as in a new release, that period counts from the last tick. A different period from a later callback stays.
     ///
     /// Periods missed because the child was busy or moving are skipped. A period below 1 ms counts as 1 ms. The timer
     /// keeps no idle child alive. If `message` cannot be encoded and decoded, the instance fails.
@@ -134,7 +149,12 @@ impl<C: Child> Context<C> {
         let is_starting = self.is_starting();
         let timers = self.timers();
         if is_starting {
-            timers.named.get_or_insert_default().from_start.insert(name.clone());
+            let named = timers.named.get_or_insert_default();
+            named.held.from_start.insert(name.clone());
+            match &sends {
+                Sends::Every { period, .. } => named.start_periods.insert(name.clone(), *period),
+                Sends::Once(_) => named.start_periods.remove(&name),
+            };
         }
         timers.set_named(name, at, sends, Trail::new());
     }
@@ -160,6 +180,6 @@ impl<C: Child> Context<C> {
     }
 
     pub(crate) fn named_timers(&self) -> Option<&NamedTimers<Event<C>>> {
-        self.background.as_ref()?.timers.named.as_deref()
+        Some(&self.background.as_ref()?.timers.named.as_ref()?.held)
     }
 }

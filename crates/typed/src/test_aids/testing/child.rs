@@ -16,6 +16,7 @@ use super::{FakeChildren, node_without_driver, or_panic, token};
 use crate::child::codec;
 use crate::instance::mailbox::{AcceptState, Envelope, Freeze, Mailbox};
 use crate::instance::overload::CallWindow;
+use crate::instance::timers::awaited::MoveBeginning;
 use crate::instance::{Job, run_observed};
 use crate::shared::{ChildReport, Command, Report};
 use crate::{
@@ -195,8 +196,8 @@ impl<C: Child> TestChild<C> {
         }
     }
 
-    /// Moves the child to a new instance, as a hot swap with handover does. The move waits for the child's tasks as
-    /// it does on a node.
+    /// Moves the child to a new instance, as a hot swap with handover does. The move waits for the child's tasks and
+    /// timers as it does on a node.
     ///
     /// # Errors
     /// When the successor's start or a callback of the handover fails. The old instance then goes on.
@@ -290,7 +291,12 @@ impl<C: Child> TestChild<C> {
     #[track_caller]
     fn snapshot(&mut self) -> Result<State, ChildError> {
         self.host.settle();
-        let serves_until = work::last_seconds_before(self.host.executor.now() + work::LONGEST_WAIT);
+        let now = self.host.executor.now();
+        let work_by = now + work::LONGEST_WAIT;
+        self.instance.mailbox.announce_move(MoveBeginning::of_move(now, work_by));
+        self.host.settle();
+
+        let serves_until = work::last_seconds_before(work_by);
         while self.host.working.contains(&self.instance.sequence) && self.host.executor.wake_next(serves_until) {
             self.host.settle();
         }
