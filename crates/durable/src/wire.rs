@@ -29,10 +29,6 @@ pub(crate) struct Request {
     /// How much longer than `wait_ms` the caller keeps repeating the request.
     #[serde(default)]
     pub(crate) spare_ms: u32,
-    /// Set with each named key, because a host of the previous release refuses a reused key only then. Other hosts
-    /// always do.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) is_strict: bool,
     /// Whether a child that wakes for this request sleeps again at once, so that a pass over many children keeps none in
     /// memory.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -64,13 +60,11 @@ pub(crate) struct Post {
 
 impl Request {
     pub(crate) fn new(id: ChildId, op: Op) -> Self {
-        let is_strict = matches!(op.key(), Some(CallKey::Named(_)));
         Self {
             id,
             op,
             wait_ms: 0,
             spare_ms: 0,
-            is_strict,
             is_brief: false,
             origin: None,
             principal: None,
@@ -107,10 +101,9 @@ pub(crate) struct Batch {
     pub(crate) more: Vec<(u64, Bytes)>,
     /// How long the receiver must remember that it has applied a message.
     pub(crate) keep_ms: u64,
-    /// Always set, like the next field: a receiver of the previous release drops a rejected message otherwise.
-    pub(crate) may_park: bool,
+    /// Always set, and never read: a receiver of the previous release requires the field.
     #[serde(default)]
-    pub(crate) knows_rejections: bool,
+    pub(crate) may_park: bool,
     /// The sender.
     #[serde(default)]
     pub(crate) from: Option<Receiver>,

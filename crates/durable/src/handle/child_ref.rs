@@ -119,14 +119,6 @@ impl<D: Durable> DurableRef<D> {
         self.request(self.ask_call(Some(key), message)?).await
     }
 
-    /// The same as [`DurableRef::call_once`].
-    ///
-    /// # Errors
-    /// The same as for `call_once`.
-    pub async fn call_strict(&self, key: &str, message: D::Message) -> Result<D::Reply, DurableError> {
-        self.call_once(key, message).await
-    }
-
     /// Reads the state. The reply reflects every call that was answered before the query began. That guarantee costs a
     /// read of the store.
     ///

@@ -53,7 +53,7 @@ impl MacroKind {
             ),
             Self::Durable => (
                 "DurableRef",
-                "id with_timeout for_request on_behalf_of existing call call_once call_strict query query_cached \
+                "id with_timeout for_request on_behalf_of existing call call_once query query_cached \
                  delete subscribe subscribe_after wait_for ask ask_once read clone",
             ),
         };

@@ -49,7 +49,8 @@ pub struct PauseRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<String>,
     pub origin: Vec<u8>,
-    /// Always set: the program of the previous release moves no stored events otherwise.
+    /// Always set, and never read: the program of the previous release requires the field.
+    #[serde(default)]
     pub events: bool,
 }
 

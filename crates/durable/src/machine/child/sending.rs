@@ -160,7 +160,6 @@ impl Draft {
             more: Vec::new(),
             keep_ms: keep_ms(first),
             may_park: true,
-            knows_rejections: true,
             from: Some(from),
             is_ask,
         };
