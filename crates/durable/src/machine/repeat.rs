@@ -250,24 +250,25 @@ fn refused(Refusal { why, text }: Refusal, perhaps: bool) -> (DurableError, bool
     (DurableError::new(kind, text).perhaps(perhaps), why.is_lasting())
 }
 
-/// The error for an attempt that no shard has answered, and whether a repeat is pointless.
+/// The error for an attempt that no shard has answered, and whether a repeat is pointless. The hub's own error names the
+/// shard, which the caller has never heard of.
 fn unanswered(error: &CallError) -> (DurableError, bool) {
+    let passing = |text: &str| (ErrorKind::Timeout, text.to_owned(), false);
     let (kind, text, is_final) = match error {
         CallError::Closed(_) | CallError::Refused(CallRefusal::UnknownHub(_)) => {
             (ErrorKind::Closed, "this node has left the hub: ask another node".to_owned(), true)
         }
-        CallError::Refused(CallRefusal::Overloaded(_)) => (ErrorKind::Overloaded, error.to_string(), false),
-        CallError::Refused(CallRefusal::NotFound(shard)) => (
-            ErrorKind::Timeout,
-            format!("its shard `{shard}` is not declared yet: check that this node is ready"),
-            false,
-        ),
-        CallError::Refused(CallRefusal::Timeout(shard) | CallRefusal::Gone(shard)) => (
-            ErrorKind::Timeout,
-            format!("its shard has not answered in time: `process-hub explain {shard}` shows where it runs"),
-            false,
-        ),
-        _ => (ErrorKind::Timeout, error.to_string(), false),
+        CallError::Refused(CallRefusal::Overloaded(_)) => {
+            (ErrorKind::Overloaded, "too many calls wait on its node: try again later".to_owned(), false)
+        }
+        CallError::Refused(CallRefusal::NotFound(_)) => passing("no node hosts it yet: check that this node is ready"),
+        CallError::Refused(CallRefusal::Timeout(_) | CallRefusal::Gone(_)) => {
+            passing("its node has not answered in time: `process-hub explain` with its id shows where it runs")
+        }
+        CallError::Refused(CallRefusal::Failed(_, reason)) => passing(&format!("its node has failed on it: {reason}")),
+        CallError::StartFailed { reason, .. } => passing(&format!("its node cannot host it: {reason}")),
+        CallError::NoSuccessor(_) => passing("this node leaves, and no other hosts its kind: start another node first"),
+        _ => passing(&error.to_string()),
     };
 
     (DurableError::new(kind, text).perhaps(error.may_have_been_handled()), is_final)

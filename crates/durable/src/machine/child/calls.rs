@@ -26,7 +26,7 @@ impl Child {
     pub(super) fn run_calls(&mut self, step: &mut Step<'_>) {
         if !step.is_hosted {
             for call in self.queue.drain(..) {
-                step.refuse(&call, Refusal::new(Why::Moved, "its shard has moved"));
+                step.refuse(&call, Refusal::new(Why::Moved, "it has moved to another node"));
             }
         }
 

@@ -83,3 +83,16 @@ fn a_request_is_not_repeated_after_a_second_loss_of_its_node() {
     let error = repeat.answered(&node, lost()).break_value().unwrap().unwrap_err();
     assert!(error.may_have_taken_effect() && error.to_string().contains("lost twice"), "{error}");
 }
+
+#[test]
+fn no_error_names_a_shard() {
+    let shard: process_hub_typed::ChildId = "cart.shard.7".parse().unwrap();
+    let refusals = [CallRefusal::NotFound, CallRefusal::Overloaded, CallRefusal::Timeout, CallRefusal::Gone];
+    let refusals = refusals.map(|refusal| CallError::Refused(refusal(shard.clone())));
+    let failed = CallError::Refused(CallRefusal::Failed(shard.clone(), "it has panicked".into()));
+
+    for error in refusals.into_iter().chain([failed, CallError::NoSuccessor(shard)]) {
+        let (error, _) = unanswered(&error);
+        assert!(!error.to_string().contains("shard"), "{error}");
+    }
+}

@@ -98,7 +98,7 @@ impl Route<'_> {
         async move {
             match select(attempt, pin!(self.changed())).await {
                 Either::Left((answer, _)) => answer,
-                Either::Right(_) => Ok(moved("another node has just taken over its shard: try again", true)),
+                Either::Right(_) => Ok(moved("another node has just taken it over: try again", true)),
             }
         }
     }
@@ -119,7 +119,7 @@ impl Route<'_> {
             Err(CallError::Refused(
                 why @ (CallRefusal::NotFound(_) | CallRefusal::Timeout(_) | CallRefusal::Gone(_)),
             )) => {
-                let text = format!("node {to}, which serves its shard, has not answered: try again");
+                let text = format!("node {to}, which serves it, has not answered: try again");
                 Ok(moved(text, why.may_have_been_handled()))
             }
             reply => Ok(decode(&reply?)?),
