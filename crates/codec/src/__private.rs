@@ -5,7 +5,13 @@ use std::any::Any;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
+pub use crate::redact::without_value;
 use crate::{Error, MAX_STATE_IN_MEMORY, PACK_PREFIX, decode, read};
+
+/// Keeps the fields of a stored value that its type does not know.
+pub mod carry {
+    pub use crate::carry::*;
+}
 
 /// Compares the fields of a stored value with those of its type.
 pub mod fields {

@@ -5,7 +5,7 @@
 //! these apart: it replaces the field's value by one that fits no type, which only an unknown field lets pass. So the
 //! comparison also sees into `flatten` and tagged enums, where serde hides the fields that it skips.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use process_hub_core::config::limits;
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use crate::__private::IgnoredFields;
 use crate::PACK_PREFIX;
 use crate::pack::Splitter;
-use crate::pack::parts::{Entry, Parts};
+use crate::pack::parts::{Entry, NIL, Parts};
 
 /// No type takes both: a map with the keys nil and false, which only a struct with `flatten` may accept, and `true`.
 const MISFITS: [&[u8]; 2] = [&[0x82, 0xc0, 0x90, 0xc2, 0xc3], &[0xc3]];
@@ -29,8 +29,11 @@ const MAX_QUOTED: usize = 128;
 /// How a stored value differs from the type that has read it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Difference {
-    /// The outermost fields that the type does not know, and whose values are not blank: nil, false, zero or empty.
+    /// The outermost fields that the type does not know, and whose values count. A blank value, which is nil, false, zero
+    /// or empty, counts only if the default of a missing field would replace it by another.
     pub unknown: Vec<String>,
+    /// The other fields that the type does not know.
+    pub blank: Vec<String>,
     /// Whether the type writes a field that the stored value has under none of its names.
     pub lacks_field: bool,
 }
@@ -129,7 +132,12 @@ struct Comparison<'a> {
     verdicts: BTreeMap<Place<'a>, Verdict>,
     /// A stack takes the place of recursion, because a value may be nested deeply.
     pending: Vec<Pair<'a>>,
-    unknown: Vec<String>,
+    unknown: BTreeSet<&'a str>,
+    /// The blank values that only the stored value has, by their place, each with the map around it. They are judged
+    /// last, so that they cannot use up the trials.
+    blanks: BTreeMap<(Place<'a>, &'a [u8]), Pair<'a>>,
+    /// The values of the fields that only the written value has.
+    defaults: BTreeSet<&'a [u8]>,
     /// The fields that only the written value has, less those that were read under another name. One sum serves the
     /// whole value, so that the items of a set, which are written in another order, cancel each other out.
     lacking: isize,
@@ -152,7 +160,9 @@ fn compare(stored: &[u8], written: &[u8], skipped: &[String], accepts: &dyn Fn(&
         trials: BTreeMap::new(),
         verdicts: BTreeMap::new(),
         pending: vec![Pair { stored: stored_value, written: written_value, place: (0, None) }],
-        unknown: Vec::new(),
+        unknown: BTreeSet::new(),
+        blanks: BTreeMap::new(),
+        defaults: BTreeSet::new(),
         lacking: 0,
     };
 
@@ -160,11 +170,42 @@ fn compare(stored: &[u8], written: &[u8], skipped: &[String], accepts: &dyn Fn(&
         comparison.visit(pair)?;
     }
 
-    comparison.unknown.sort_unstable();
-    Some(Difference { unknown: comparison.unknown, lacks_field: comparison.lacking > 0 })
+    Some(comparison.finish())
 }
 
 impl<'a> Comparison<'a> {
+    fn finish(mut self) -> Difference {
+        let lacks_field = self.lacking > 0;
+        let mut blank = BTreeSet::new();
+        for (((_, name), value), outer) in std::mem::take(&mut self.blanks) {
+            let Some(name) = name.filter(|name| self.verdict(outer, name, value) == Verdict::Unknown) else { continue };
+            if lacks_field && self.may_be_replaced(value) {
+                self.unknown.insert(name);
+            } else {
+                blank.insert(name);
+            }
+        }
+
+        Difference {
+            blank: blank.difference(&self.unknown).map(|name| (*name).to_owned()).collect(),
+            unknown: self.unknown.into_iter().map(str::to_owned).collect(),
+            lacks_field,
+        }
+    }
+
+    /// Whether a blank value would become another one, if a missing field is its field under a new name.
+    fn may_be_replaced(&mut self, blank: &'a [u8]) -> bool {
+        let has_parts = match self.stored_parts.split(blank) {
+            Some(Parts::List(items)) => !items.is_empty(),
+            Some(Parts::Map(entries)) => !entries.is_empty(),
+            _ => false,
+        };
+
+        // Two different blanks without parts belong to different types, except for `Some(0)` and `None`.
+        let mut others = self.defaults.iter().filter(|default| **default != blank);
+        others.any(|default| has_parts || *default == NIL || !has_only_blanks(&mut self.written_parts, default))
+    }
+
     fn visit(&mut self, pair: Pair<'a>) -> Option<()> {
         match (self.stored_parts.split(pair.stored)?, self.written_parts.split(pair.written)?) {
             (Parts::Map(stored), Parts::Map(written)) => self.maps(pair, &stored, &written),
@@ -204,14 +245,15 @@ impl<'a> Comparison<'a> {
 
         for (name, value) in surplus {
             let is_blank = has_only_blanks(&mut self.stored_parts, value);
-            if is_blank && added.is_empty() {
-                continue;
+            if is_blank {
+                self.blanks.insert(((pair.place.0 + 1, Some(name)), value), pair);
+                if added.is_empty() {
+                    continue;
+                }
             }
 
             match self.verdict(pair, name, value) {
-                Verdict::Unknown if !is_blank && !self.unknown.iter().any(|it| it == name) => {
-                    self.unknown.push(name.to_owned());
-                }
+                Verdict::Unknown if !is_blank => _ = self.unknown.insert(name),
                 Verdict::Read => {
                     // An empty value is under an alias only if it comes back. Otherwise the type has skipped it.
                     let is_empty = is_blank && value.len() == 1;
@@ -229,6 +271,8 @@ impl<'a> Comparison<'a> {
                 Verdict::Unknown | Verdict::Derived => {}
             }
         }
+
+        self.defaults.extend(added.iter().map(|entry| entry.value));
     }
 
     fn verdict(&mut self, outer: Pair<'a>, name: &'a str, value: &'a [u8]) -> Verdict {
@@ -272,7 +316,7 @@ pub fn is_blank(bytes: &[u8]) -> bool {
     split.is_some_and(|(mut splitter, value)| has_only_blanks(&mut splitter, value))
 }
 
-fn has_only_blanks<'a>(splitter: &mut Splitter<'a>, value: &'a [u8]) -> bool {
+pub(crate) fn has_only_blanks<'a>(splitter: &mut Splitter<'a>, value: &'a [u8]) -> bool {
     let mut pending = vec![value];
     while let Some(value) = pending.pop() {
         match splitter.split(value) {

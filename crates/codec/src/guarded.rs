@@ -15,6 +15,7 @@ use serde::de::{
 };
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::redact::without_value;
 use super::stack::Stack;
 
 /// Tracks the nesting depth, the element count and the fingerprint while one value is decoded.
@@ -52,7 +53,7 @@ impl Guard {
         match bincode::serde::seed_decode_from_slice(self.wrap(PhantomData), bytes, config) {
             Ok((value, read)) if read == bytes.len() => Ok((value, self.fingerprint.map_or(0, Cell::into_inner))),
             Ok((_, read)) => Err(format!("{} bytes are left over", bytes.len() - read)),
-            Err(DecodeError::OtherString(problem)) => Err(problem),
+            Err(DecodeError::OtherString(problem)) => Err(without_value(&problem)),
             Err(error) => Err(error.to_string()),
         }
     }

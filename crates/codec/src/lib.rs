@@ -26,12 +26,14 @@ extern crate self as process_hub_codec;
 
 #[doc(hidden)]
 pub mod __private;
+mod carry;
 mod fields;
 mod files;
 mod guarded;
 mod local_time;
 mod pack;
 mod parameters;
+mod redact;
 mod stack;
 #[cfg(test)]
 mod tests;

@@ -14,14 +14,14 @@
 //! and only the map's values follow. `NAMED` followed by `-1 - n` stands for the single name in list `n`. An array of
 //! bytes is written as a MessagePack extension.
 
+mod error;
 mod json_number;
 mod names;
 pub(super) mod parts;
 mod read;
 mod write;
 
-use std::fmt::Display;
-
+use error::Error;
 pub(super) use read::{Splitter, read};
 pub(super) use write::{write, write_dense};
 
@@ -43,31 +43,3 @@ const MAX_NAME_LEN: usize = 128;
 const MAX_DEPTH: usize = 256;
 /// How deep arrays and maps may nest in a dense value.
 const MAX_DENSE_DEPTH: usize = 1_024;
-
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-#[allow(clippy::box_collection, reason = "with an error of one word, each element's result stays in registers")]
-pub(crate) struct Error(Box<String>);
-
-impl Error {
-    #[cold]
-    fn new(text: impl Display) -> Self {
-        Self(text.to_string().into())
-    }
-
-    fn too_deep(levels: usize) -> Self {
-        Self::new(format_args!("it is nested more than {levels} levels deep"))
-    }
-}
-
-impl serde::ser::Error for Error {
-    fn custom<T: Display>(text: T) -> Self {
-        Self::new(text)
-    }
-}
-
-impl serde::de::Error for Error {
-    fn custom<T: Display>(text: T) -> Self {
-        Self::new(text)
-    }
-}

@@ -37,7 +37,7 @@ pub(crate) const REQUIRED: u8 = 0xdb;
 /// `None` or a unit.
 pub(crate) const NIL: &[u8] = &[0xc0];
 
-// A write to a `Vec` cannot fail, and all lengths here come from a signature.
+// A write to a `Vec` cannot fail, and all lengths here come from a signature or an encoded value.
 
 /// Appends a name, with the mark if its value is required.
 pub(crate) fn push_name(out: &mut Vec<u8>, name: &str, is_required: bool) {
@@ -54,13 +54,17 @@ pub(crate) fn push_map_header(out: &mut Vec<u8>, len: usize) {
     let _ = encode::write_map_len(out, length(len));
 }
 
+pub(crate) fn push_list_header(out: &mut Vec<u8>, len: usize) {
+    let _ = encode::write_array_len(out, length(len));
+}
+
 fn length(len: usize) -> u32 {
     u32::try_from(len).unwrap_or(u32::MAX)
 }
 
 pub(crate) fn list(items: &[&[u8]]) -> Vec<u8> {
     let mut out = Vec::new();
-    let _ = encode::write_array_len(&mut out, length(items.len()));
+    push_list_header(&mut out, items.len());
     out.extend(items.concat());
     out
 }

@@ -28,7 +28,8 @@ pub(crate) fn read<'de, T: Deserialize<'de>>(bytes: &'de [u8], ignored: Option<&
         reader.read_table()?;
     }
 
-    let value = T::deserialize(&mut reader)?;
+    let start = reader.rest;
+    let value = T::deserialize(&mut reader).map_err(|error| error.without_input(reader.last_text(start)))?;
     if !reader.rest.is_empty() {
         return Err(Error::new(format_args!("{} bytes are left over", reader.rest.len())));
     }
@@ -184,6 +185,37 @@ impl<'de> Reader<'de> {
             ignored.names.push(name.to_owned());
         }
         Some(ignored)
+    }
+
+    /// The last text that the reader has passed since `start`. Finding it again keeps all cost off a successful read.
+    #[cold]
+    fn last_text(&mut self, start: &'de [u8]) -> Option<&'de str> {
+        let end = std::mem::replace(&mut self.rest, start).len();
+        let mut last = None;
+        while self.rest.len() > end {
+            if let Token::Text(text) = self.token().ok()? {
+                last = Some(text);
+            }
+        }
+
+        last
+    }
+
+    /// Adds the name to the error of an unknown variant with content. `header` is its map's, which continues at `start`.
+    #[cold]
+    fn name_variant(&self, error: Error, header: &Token<'de>, start: &'de [u8], variants: &[&str]) -> Error {
+        let name = match header {
+            Token::Named(keys) => self.names[keys.start],
+            _ if let Ok(Token::Text(name)) = Reader::new(start, self.stack).token() => name,
+            _ => return error,
+        };
+
+        // The content of a known variant may have an unknown one.
+        if variants.contains(&name) {
+            error
+        } else {
+            error.naming_variant(name)
+        }
     }
 
     fn read_table(&mut self) -> Read<()> {
@@ -422,16 +454,22 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
         self.deserialize_seq(visitor)
     }
 
-    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Read<V::Value> {
+    fn deserialize_enum<V: Visitor<'de>>(self, _: &str, variants: &[&str], visitor: V) -> Read<V::Value> {
         let token = self.token()?;
         let mut entry = match &token {
-            Token::Text(name) => return visitor.visit_enum(BorrowedStrDeserializer::new(name)),
+            Token::Text(name) => {
+                // The outermost name is a method's. Any other may be a text that a user has typed.
+                let value = visitor.visit_enum(BorrowedStrDeserializer::<Error>::new(name));
+                return value.map_err(|error| if self.depth == 0 { error.naming_variant(name) } else { error });
+            }
             Token::Map(1) => self.open(&token)?,
             Token::Named(keys) if keys.len() == 1 => self.open(&token)?,
             _ => return self.visit(token, visitor),
         };
 
+        let start = entry.reader.rest;
         let value = visitor.visit_enum(MapAccessDeserializer::new(&mut entry));
+        let value = value.map_err(|error| entry.reader.name_variant(error, &token, start, variants));
         entry.close(value)
     }
 

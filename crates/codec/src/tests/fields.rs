@@ -38,7 +38,7 @@ fn difference<T: Serialize + DeserializeOwned>(stored: &impl Serialize) -> (Vec<
 #[test]
 fn unknown_and_missing_fields_are_found() {
     let tea = json!({"type": "Tea", "grams": 5});
-    let cases: [(_, &[&str], _); 9] = [
+    let cases: [(_, &[&str], _); 11] = [
         // An alias, a field that is skipped when empty, and one that is never read.
         (json!({"voucher": 1, "lines": [tea], "cache": {"a": 1}}), &[], false),
         (json!({"voucher": 1, "items": [], "notes": [], "cache": {}}), &[], false),
@@ -49,9 +49,23 @@ fn unknown_and_missing_fields_are_found() {
         (json!({"coupon": 7, "items": [], "cache": {}}), &["coupon"], true),
         (json!({"coupon": 7, "lines": [], "notes": [], "cache": {}}), &["coupon"], true),
         (json!({"voucher": 1, "lines": [{"type": "Tea", "weight": 5}], "cache": {}}), &["weight"], true),
-        // Only a blank value is no loss.
-        (json!({"coupon": {"code": "", "uses": [0], "is_used": false}, "items": [], "cache": {}}), &[], true),
-        (json!({"coupon": {"code": "", "uses": [-1]}, "items": [], "cache": {}}), &["coupon"], true),
+        // Only a blank value is no loss, unless another default would replace it.
+        (json!({"coupon": null, "items": [], "cache": {}}), &[], true),
+        (
+            json!({"voucher": 1, "gift": {"code": "", "uses": [0], "is_used": false}, "items": [], "cache": {}}),
+            &[],
+            false,
+        ),
+        (
+            json!({"voucher": 1, "gift": {"code": "", "uses": [-1]}, "items": [], "cache": {}}),
+            &["gift"],
+            false,
+        ),
+        (
+            json!({"coupon": {"code": "", "uses": [0], "is_used": false}, "items": [], "cache": {}}),
+            &["coupon"],
+            true,
+        ),
     ];
 
     for (stored, unknown, lacks_field) in cases {
@@ -107,4 +121,37 @@ fn an_embedded_node_refuses_a_renamed_field_until_it_retires_that() {
 
     let extended = encode_state(&json!({"voucher": 1, "items": [], "cache": {}, "gift": 2})).unwrap();
     assert_eq!(decode_state::<Cart>(&extended).unwrap().voucher, Some(1));
+}
+
+#[test]
+fn a_renamed_blank_value_is_not_replaced_by_another_default() {
+    fn is_refused<T: Default + Serialize + DeserializeOwned>(blank: Value) -> bool {
+        #[derive(Serialize, Deserialize)]
+        struct Wallet<T: Default> {
+            #[serde(default)]
+            points: T,
+        }
+
+        let stored = encode_state(&json!({"credits": blank})).unwrap();
+        assert!(decode_state_without::<Wallet<T>>(&stored, &["credits"]).is_ok());
+        decode_state::<Wallet<T>>(&stored).is_err_and(|error| error.to_string().contains("`credits`"))
+    }
+
+    #[derive(Serialize, Deserialize)]
+    struct Ten(u32);
+
+    impl Default for Ten {
+        fn default() -> Self {
+            Self(10)
+        }
+    }
+
+    assert!(is_refused::<Ten>(json!(0)));
+    assert!(is_refused::<Option<u32>>(json!(0)));
+    assert!(is_refused::<Vec<u32>>(json!([0, 0])));
+
+    assert!(!is_refused::<u32>(json!(0)));
+    assert!(!is_refused::<Option<u32>>(json!(null)));
+    assert!(!is_refused::<(u32, bool)>(json!([0, false])));
+    assert!(!is_refused::<String>(json!(false)));
 }

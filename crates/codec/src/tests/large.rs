@@ -61,8 +61,8 @@ proptest! {
 #[test]
 fn a_wrong_element_keeps_its_error() {
     let error = |bytes: &[u8]| decode::<Vec<i8>>(bytes).unwrap_err().to_string();
-    assert!(error(&named(&[1, 200])).ends_with("invalid value: integer `200`, expected i8"));
-    assert!(error(&named(&(1, "a".to_owned()))).ends_with("invalid type: string \"a\", expected i8"));
+    assert!(error(&named(&[1, 200])).ends_with("invalid value: integer, expected i8"));
+    assert!(error(&named(&(1, "a".to_owned()))).ends_with("invalid type: string, expected i8"));
 }
 
 #[test]

@@ -12,7 +12,9 @@ use super::*;
 #[path = "../../../../fuzz/bodies/values.rs"]
 mod values;
 
+mod carry;
 mod deep;
+mod errors;
 mod fields;
 mod large;
 mod manual;
