@@ -1,6 +1,10 @@
-//! Rolls out releases that rename a field or add an argument, on nodes with default settings.
+//! Rolls out releases that add or rename a field, or add an argument, on nodes with default settings.
 //!
 //! The program is this test binary, started again to run one test, which calls [`run_if_asked`] first.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 
 use process_hub::durable::store::Sqlite;
 use process_hub::prelude::*;
@@ -11,7 +15,7 @@ use tokio::net::TcpListener;
 
 use crate::bad_releases::passes_probe;
 use crate::support::cluster::{CHILDREN, call};
-use crate::support::http::refused;
+use crate::support::http::{self, Answer, refused};
 use crate::support::process::{self, assert_prints};
 use crate::support::{service, until, when};
 
@@ -22,6 +26,7 @@ const CARELESS: u8 = 2;
 const EXTENDED: u8 = 3;
 
 const CARTS: usize = 30;
+const ACCOUNTS: usize = 30;
 
 /// Defines a release of the ordinary kind `cart`, and of the durable kind `account`.
 macro_rules! release {
@@ -56,6 +61,7 @@ macro_rules! release {
             pub(super) struct Account {
                 visits: u32,
                 $coupon: Option<u32>,
+                $($added: Option<u32>,)?
             }
 
             #[process_hub::durable(kind = "account")]
@@ -63,6 +69,13 @@ macro_rules! release {
                 #[call]
                 fn grant(&mut self) {
                     self.$coupon = Some(7);
+                    $(self.$added = Some(1);)?
+                }
+
+                /// The visits, and each further field that this release knows.
+                #[call]
+                fn fields(&mut self) -> Vec<Option<u32>> {
+                    vec![Some(self.visits), self.$coupon $(, self.$added)?]
                 }
 
                 #[call]
@@ -212,6 +225,139 @@ fn a_durable_call_does_not_erase_a_renamed_field() {
     assert!(passes_probe(&node));
     assert_prints(&node, &["set-labels", "retired:account.coupon"], "retired:account.coupon");
     assert_eq!(ask(&node, "visit"), (200, json!({"visit": [2, null]})));
+}
+
+fn call_account(admin: &str, number: usize, message: &str) -> Answer {
+    let url = format!("{admin}/v1/hubs/demo/durable/account/a{number}/call?timeout_ms=60000");
+    http::ask("POST", &url, &json!(message))
+}
+
+/// Visits the accounts in turn, through one node at a time.
+struct Visitor {
+    /// Locked during each call, so that no call is under way on a node that the test has turned away from.
+    admin: Arc<Mutex<String>>,
+    is_done: Arc<AtomicBool>,
+    thread: JoinHandle<Vec<Answer>>,
+}
+
+impl Visitor {
+    fn begin(node: &process::Node) -> Self {
+        let admin = Arc::new(Mutex::new(node.admin.clone()));
+        let is_done = Arc::new(AtomicBool::new(false));
+        let thread = std::thread::spawn({
+            let admin = admin.clone();
+            let is_done = is_done.clone();
+            move || {
+                let mut answers = Vec::new();
+                while !is_done.load(Ordering::Relaxed) {
+                    for number in 0..ACCOUNTS {
+                        let answer = call_account(&admin.lock().unwrap(), number, "visit");
+                        answers.push(answer);
+                        // The lock is not fair.
+                        std::thread::sleep(std::time::Duration::from_millis(5));
+                    }
+                }
+                answers
+            }
+        });
+
+        Self { admin, is_done, thread }
+    }
+
+    /// Restarts each of two nodes with a release, while the visits go through the other.
+    fn roll(&self, mut nodes: [process::Node; 2], release: u8, store: &[&str]) -> [process::Node; 2] {
+        for _ in 0..2 {
+            let [next, other] = nodes;
+            self.admin.lock().unwrap().clone_from(&other.admin);
+
+            let next = next.restart_by(service::command(release), &[store, &["--join", &other.listen]].concat());
+            assert!(passes_probe(&next), "{:?}", next.get("/v1/ready"));
+            nodes = [other, next];
+        }
+
+        nodes
+    }
+
+    /// Asserts that each visit has succeeded and has counted once. Returns the visits of each account.
+    fn end(self) -> usize {
+        self.is_done.store(true, Ordering::Relaxed);
+        let answers = self.thread.join().unwrap();
+        for (at, answer) in answers.iter().enumerate() {
+            assert_eq!(*answer, (200, json!({"visit": [at / ACCOUNTS + 1, 7]})));
+        }
+
+        answers.len() / ACCOUNTS
+    }
+}
+
+/// Two nodes of a release, whose accounts have all their fields filled.
+fn start_accounts(release: u8, store: &[&str]) -> [process::Node; 2] {
+    let first = start(release, "n1", store);
+    assert!(passes_probe(&first));
+    let second = start(release, "n2", &[store, &["--join", &first.listen]].concat());
+    assert!(passes_probe(&second));
+
+    grant_all(&first);
+    [first, second]
+}
+
+fn grant_all(node: &process::Node) {
+    for number in 0..ACCOUNTS {
+        assert_eq!(call_account(&node.admin, number, "grant").0, 200);
+    }
+}
+
+#[test]
+fn an_added_durable_field_survives_a_rollback_under_load() {
+    run_if_asked();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("store.db");
+    let store = ["--store", file.to_str().unwrap()];
+    let nodes = start_accounts(DEPLOYED, &store);
+    let visitor = Visitor::begin(&nodes[0]);
+
+    let nodes = visitor.roll(nodes, EXTENDED, &store);
+    grant_all(&nodes[0]);
+
+    // The earlier release rewrites every account.
+    let nodes = visitor.roll(nodes, DEPLOYED, &store);
+    let visits = || call_account(&nodes[0].admin, 0, "fields").1["fields"][0].as_u64().unwrap();
+    let before = visits();
+    until("each account is visited", || when(visits() > before + 1, ()));
+
+    let nodes = visitor.roll(nodes, EXTENDED, &store);
+    let visits = visitor.end();
+    for number in 0..ACCOUNTS {
+        assert_eq!(call_account(&nodes[0].admin, number, "fields"), (200, json!({"fields": [visits, 7, 1]})));
+    }
+}
+
+#[test]
+fn a_renamed_durable_field_halts_the_roll_at_the_first_node() {
+    run_if_asked();
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("store.db");
+    let store = ["--store", file.to_str().unwrap()];
+    let [first, second] = start_accounts(DEPLOYED, &store);
+
+    let flags = [&store[..], &["--join", &second.listen]].concat();
+    let first = first.restart_by(service::command(CARELESS), &flags);
+    assert!(!passes_probe(&first));
+    let (_, answer) = first.get("/v1/ready");
+    assert!(answer.to_string().contains("which node n2 can run"), "{answer}");
+
+    // The new node refuses the turns of its own accounts, and the old one stays ready.
+    until("the new node refuses a turn", || {
+        let statuses = Vec::from_iter((0..ACCOUNTS).map(|number| call_account(&second.admin, number, "fields").0));
+        when(statuses.contains(&409), statuses)
+    });
+    assert!(!passes_probe(&first) && passes_probe(&second));
+
+    let first = first.restart_by(service::command(DEPLOYED), &flags);
+    assert!(passes_probe(&first));
+    for number in 0..ACCOUNTS {
+        assert_eq!(call_account(&first.admin, number, "fields"), (200, json!({"fields": [0, 7]})));
+    }
 }
 
 #[test]

@@ -36,16 +36,17 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     /// The version that is stored with each state. A stored version is never lowered.
     const VERSION: u32 = 0;
     /// The highest state version that this release of your program may read and write. It refuses states of later
-    /// versions, whose new fields it would erase. To add a field, raise `READS` in one release, then use the field and
-    /// raise `VERSION` in the next.
+    /// versions. In any other state, a turn keeps the fields that it does not know, so a new field needs no new version.
+    /// For a field that old code must not ignore, raise `READS` in one release, then use the field and raise `VERSION`
+    /// in the next.
     const READS: u32 = Self::VERSION;
     /// The fields and variants that the kind has removed from its state and rows on purpose, by their written names and
     /// at any depth.
     ///
-    /// A turn that would erase any other stored value that this release does not read is refused with
-    /// [`ErrorKind::Newer`](crate::ErrorKind::Newer), unless that value is empty, zero or false. Keep a name for as long
-    /// as a sleeping child or a backup may have it. Without a new build, the label `retired:KIND.FIELD` on any node does
-    /// the same.
+    /// A turn drops these, and keeps any other stored field that this release does not know. If it cannot keep a value,
+    /// for example because the field looks renamed, it is refused with [`ErrorKind::Newer`](crate::ErrorKind::Newer).
+    /// Keep a name for as long as a sleeping child or a backup may have it. Without a new build, the label
+    /// `retired:KIND.FIELD` on any node does the same.
     const RETIRED_FIELDS: &'static [&'static str] = &[];
     /// How long a child stays in memory after its last call.
     const IDLE: Duration = Duration::from_secs(120);

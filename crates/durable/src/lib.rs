@@ -79,6 +79,7 @@ pub mod store;
 mod tasks;
 pub mod testing;
 mod turn;
+mod unread;
 mod wire;
 
 use process_hub_core::__private::log;

@@ -1,12 +1,9 @@
-//! Finds the changes that a value suffers when a user's type reads it and writes it again.
+//! Finds the changes that a request suffers when a user's type reads it and writes it again.
 
-use std::fmt;
 use std::mem::discriminant;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use process_hub_typed::__private::layer::fields::{self, Difference};
-use process_hub_typed::__private::layer::{self, Branch, Signature, Tree};
+use process_hub_typed::__private::layer::{self, Signature, Tree};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -15,96 +12,10 @@ use crate::record::{digest, encode_value};
 use crate::wire::MAX_MESSAGE;
 
 /// Each trial decodes the whole value once more.
-const MOST_TRIALS: usize = 16;
+pub(crate) const MOST_TRIALS: usize = 16;
 
 fn rewrite<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Bytes> {
     layer::decode::<T>(bytes).ok().map(|value| encode_value(&value))
-}
-
-/// A stored field or variant that this release does not read.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unknown {
-    /// "field" or "variant".
-    sort: &'static str,
-    pub(crate) name: String,
-    /// The map or log that has the value, or `None` for the state.
-    table: Option<&'static str>,
-}
-
-impl Unknown {
-    pub(crate) fn in_table(self, table: &'static str) -> Self {
-        Self { table: Some(table), ..self }
-    }
-}
-
-impl fmt::Display for Unknown {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the {} {} of ", self.sort, fields::quoted(&self.name))?;
-        match self.table {
-            Some(table) => write!(f, "a row in `{table}`"),
-            None => f.write_str("its state"),
-        }
-    }
-}
-
-/// Decodes a stored value, with any conversion, and encodes the result.
-type Rewrite<'a> = &'a dyn Fn(&[u8]) -> Option<Bytes>;
-
-/// The parts of `stored` that are lost when `rewrite` turns it into `written`.
-pub(crate) fn unknown_parts(stored: &[u8], written: &[u8], is_converted: bool, rewrite: Rewrite<'_>) -> Vec<Unknown> {
-    // A hash map has another order each time, and must not cost a comparison in each turn.
-    if fields::are_alike(stored, written) {
-        return Vec::new();
-    }
-
-    // A conversion may fall back on another type, and so accept a wrong value in a field that it does read.
-    let accepts = |trial: &[u8]| rewrite(trial).is_some_and(|again| !is_converted || digest(&again) == digest(written));
-    let fields = Difference::between(stored, written, &accepts).unknown;
-    let variants = unknown_variants(stored, written, rewrite);
-
-    let of_sort = |sort| move |name| Unknown { sort, name, table: None };
-    let fields = fields.into_iter().map(of_sort("field"));
-    fields.chain(variants.into_iter().map(of_sort("variant"))).collect()
-}
-
-/// The variants that `#[serde(other)]` replaces.
-fn unknown_variants(stored: &[u8], written: &[u8], rewrite: Rewrite<'_>) -> Vec<String> {
-    let Some((tree, written_tree)) = Tree::of(stored).zip(Tree::of(written)) else { return Vec::new() };
-    let mut tried = Vec::new();
-    let mut unknown = Vec::new();
-    tree.changes(Some(&written_tree), &mut Vec::new(), &mut |path, part, counterpart| {
-        let (Tree::Text(name), Some(Tree::Text(_))) = (part, counterpart) else { return };
-        if tried.len() == MOST_TRIALS || tried.contains(&name) {
-            return;
-        }
-        tried.push(name);
-
-        let trial = |path: &[Branch<'_>], wrong| {
-            catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(path, wrong))))
-                .ok()
-                .flatten()
-        };
-
-        // An alias also changes a name, but no other name gives the same result. A field that the type writes and
-        // never reads takes even a misfit.
-        let takes_any_name = trial(path, Tree::Text("\0".to_owned())).is_some_and(|it| digest(&it) == digest(written));
-        if takes_any_name && trial(path, Tree::misfit()).is_none() {
-            unknown.push(name.clone());
-        }
-    });
-
-    unknown
-}
-
-/// The refusal of a turn that would erase these parts.
-pub(crate) fn would_erase(kind: &str, parts: &[Unknown]) -> String {
-    let names = Vec::from_iter(parts.iter().map(|part| part.name.as_str()));
-    let parts = Vec::from_iter(parts.iter().map(Unknown::to_string)).join(", and ");
-    format!(
-        "a turn would erase {parts}, which this release does not know: run a release that knows it, or give a renamed \
-         one `#[serde(alias)]`; {}",
-        layer::how_to_retire(kind, &names)
-    )
 }
 
 /// Why a child would not get the message or query that its caller has built.

@@ -21,6 +21,8 @@ use crate::rewrite::encode_request;
 use crate::rows::{Log, LogRef, Map, MapRef, Rows};
 use crate::wire::MAX_KEY;
 
+const DELETE_LATER: &str = "delete the child when it handles that result";
+
 /// The context of one callback. The changes requested through it are stored together with the state, or not at all.
 /// To run a callback in a unit test, use a [`TestChild`](crate::testing::TestChild).
 pub struct Turn<D> {
@@ -30,6 +32,10 @@ pub struct Turn<D> {
     pub(crate) principal: Option<SmolStr>,
     /// The sequence number of the last event that the child has published.
     published: u64,
+    /// The names of the child's alarms before this turn. `None` if rows must be read for them.
+    pub(crate) alarms: Option<Vec<SmolStr>>,
+    /// The alarm that this turn handles.
+    pub(crate) firing: Option<SmolStr>,
     pub(crate) orders: Vec<Order>,
     pub(crate) rows: Rows,
     pub(crate) failure: Option<ChildError>,
@@ -45,6 +51,8 @@ impl<D: Durable> Turn<D> {
             sender,
             principal: None,
             published,
+            alarms: None,
+            firing: None,
             orders: Vec::new(),
             rows,
             failure: None,
@@ -137,6 +145,24 @@ impl<D: Durable> Turn<D> {
         Ok(at)
     }
 
+    /// Whether an alarm of this name is set, after this turn's own changes. An alarm is no longer set in the turn that
+    /// handles it. Only a child with very many alarms or messages reads the store for this.
+    pub async fn has_alarm(&self, name: &str) -> bool {
+        let own_change = self.orders.iter().rev().find_map(|order| match order {
+            Order::SetAlarm { name: set, .. } if set == name => Some(true),
+            Order::CancelAlarm(cancelled) if cancelled == name => Some(false),
+            Order::Delete => Some(false),
+            _ => None,
+        });
+
+        match (own_change, &self.alarms) {
+            (Some(is_set), _) => is_set,
+            _ if self.firing.as_deref() == Some(name) => false,
+            (None, Some(alarms)) => alarms.iter().any(|alarm| alarm == name),
+            (None, None) => self.rows.has_alarm(name).await,
+        }
+    }
+
     /// Cancels an alarm, if it is set.
     pub fn cancel_alarm(&mut self, name: impl AsRef<str>) {
         self.orders.push(Order::CancelAlarm(name.as_ref().into()));
@@ -180,11 +206,15 @@ impl<D: Durable> Turn<D> {
     /// that [`Durable::results`] declares for `A`.
     ///
     /// # Errors
-    /// When `results` lacks `A`, the activity is over 256 KiB or cannot be encoded and read back, its key is invalid, or
-    /// this turn has deleted the child. Nothing is started then.
+    /// When `results` lacks `A`, the activity is over 256 KiB or cannot be encoded and read back, or its key is invalid.
+    /// Nothing is started then. Also when this turn has [deleted](Turn::delete) the child, which fails the whole turn.
     pub fn run<A: Activity>(&mut self, activity: A) -> Result<String, DurableError> {
         let is_declared = Results::<D>::declared().activities().any(|it| it.type_id == TypeId::of::<A>());
+        if self.orders.contains(&Order::Delete) {
+            self.fail_for_deletion(A::NAME);
+        }
         self.check_request(is_declared, "activity", A::NAME)?;
+
         let bytes = layer::encode(&activity, MAX_ACTIVITY).map_err(invalid)?;
         layer::decode::<A>(&bytes)
             .map_err(|error| invalid(format!("`{}` could not be read back: {error}", A::NAME)))?;
@@ -219,12 +249,17 @@ impl<D: Durable> Turn<D> {
     }
 
     fn check_request(&self, is_declared: bool, sort: &str, name: &str) -> Result<(), DurableError> {
-        let problem = match is_declared {
-            false => format!("add `on.{sort}(…)` for it to `Durable::results`"),
-            true if self.orders.contains(&Order::Delete) => "delete the child when it handles that result".to_owned(),
-            true => return Ok(()),
-        };
-        Err(invalid(format!("kind `{}` could not handle the result from `{name}`: {problem}", D::KIND)))
+        match is_declared {
+            false => Err(unhandled::<D>(name, &format!("add `on.{sort}(…)` for it to `Durable::results`"))),
+            true if self.orders.contains(&Order::Delete) => Err(unhandled::<D>(name, DELETE_LATER)),
+            true => Ok(()),
+        }
+    }
+
+    /// A deletion would drop the activity before its first attempt, although the caller is told of success.
+    fn fail_for_deletion(&mut self, activity: &str) {
+        self.failure
+            .get_or_insert_with(|| unhandled::<D>(activity, DELETE_LATER).into());
     }
 
     fn request(&mut self, id: u128, name: &str, request: Bytes, target: Target, limit: Duration) {
@@ -265,9 +300,24 @@ impl<D: Durable> Turn<D> {
     /// Discards the state, maps, logs and stored events at the end of this turn, and cancels the alarms set so far.
     /// Its activities get no further attempt, and no result is handled. Messages that the child has sent are still
     /// delivered, and its subscribers get a gap. The next call finds the default state.
+    ///
+    /// A turn that also [runs](Turn::run) an activity fails, in either order. Delete the child when it handles the result.
     pub fn delete(&mut self) {
+        let activity = self.orders.iter().find_map(|order| match order {
+            Order::Request(_, pending) if pending.key().is_some() => Some(pending.name.clone()),
+            _ => None,
+        });
+        if let Some(name) = activity {
+            self.fail_for_deletion(&name);
+        }
+
         self.orders.push(Order::Delete);
     }
+}
+
+/// The error for a request whose result would find no handler.
+fn unhandled<D: Durable>(request: &str, remedy: &str) -> DurableError {
+    invalid(format!("kind `{}` could not handle the result from `{request}`: {remedy}", D::KIND))
 }
 
 fn invalid(text: impl ToString) -> DurableError {

@@ -27,4 +27,5 @@ mod s3;
 mod sqlite;
 mod support;
 mod traces;
+mod turns;
 mod without_rows;

@@ -44,9 +44,8 @@ use crate::shared::{Command, Hub};
 pub use crate::streams::observer::{Observer, Seen};
 #[cfg(feature = "streams")]
 pub use crate::streams::{MAX_EVENT, Position};
-pub use process_hub_codec::__private::fields;
 pub use process_hub_codec::__private::parameters::{Decoded, Parameter, Signature, Style};
-pub use process_hub_codec::__private::text;
+pub use process_hub_codec::__private::{carry, fields, text, without_value};
 pub use process_hub_codec::encode_named;
 
 /// A boxed future.

@@ -32,7 +32,7 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
         }
         NotReady::UndecodableStates | NotReady::CannotStart => {
             "keep the other nodes running, and mend the cause of the failed moves or this node's release; the log and \
-             `doctor` name the kind and its error; the node tries again by itself; to lose the kind's states instead, \
+             `doctor` name the kind and its error; the node tries again by itself; to lose an ordinary kind's states instead, \
              add the label `accept-loss:KIND` to this node"
         }
         NotReady::CannotServe => {

@@ -118,6 +118,8 @@ pub(crate) struct Job {
     pub(crate) published: u64,
     pub(crate) logs: BTreeMap<SmolStr, Bounds>,
     pub(crate) layouts: BTreeMap<SmolStr, Layout>,
+    /// The names of the child's alarms. `None` if some are only in rows.
+    pub(crate) alarms: Option<Vec<SmolStr>>,
     pub(crate) work: Work,
     /// The attempt that asks for the work; `None` for scheduled work.
     pub(crate) call: Option<CallId>,
@@ -130,11 +132,13 @@ impl Job {
         let state = record.state.clone();
         let published = record.position().number;
         let logs = record.rows.logs.clone();
+        let has_all_alarms = record.spilled.as_ref().is_none_or(|spilled| spilled.alarms == 0);
         Self {
             state,
             published,
             logs,
             layouts: record.rows.layouts.clone(),
+            alarms: has_all_alarms.then(|| record.alarms.keys().cloned().collect()),
             work,
             call: None,
             principal: None,

@@ -75,7 +75,7 @@ pub struct Layout {
     /// The highest version of its own that a row has got.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) version: u32,
-    /// Without a version of its own: the kind's version from which rows were written beside a `migrate` function.
+    /// The version from which rows were written beside a `migrate` function.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) migrated: Option<u32>,
 }

@@ -120,6 +120,10 @@ pub(crate) fn alarm_name(name: &str) -> Bytes {
     }
 }
 
+pub(crate) fn is_alarm(name: &[u8]) -> bool {
+    name.starts_with(b"a")
+}
+
 pub(crate) fn request_name(id: RequestId) -> Bytes {
     join(&[b"r", &id.to_be_bytes()])
 }

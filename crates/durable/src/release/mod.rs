@@ -95,7 +95,8 @@ impl Release {
         Self { all: self.all.with_parts(D::KIND, types.parts), ..self }
     }
 
-    /// Adds an ordinary kind: its arguments, messages and replies, and the events and the state that its macro declares.
+    /// Adds an ordinary kind: its arguments, messages and replies, and the events, the subscribers and the state that its
+    /// macro declares.
     pub fn child<C: Child>(self) -> Self {
         Self { all: self.all.child::<C>(), ..self }
     }
@@ -123,8 +124,15 @@ impl Release {
         Self { all: self.all.unused(place), ..self }
     }
 
+    /// Confirms that the last release may ignore a new field of a state or a row. Its nodes keep the field's value through
+    /// their turns, but neither read nor update it. A field that they must not ignore needs a higher
+    /// [`VERSION`](Durable::VERSION) instead.
+    pub fn ignorable(self, place: &str) -> Self {
+        Self { all: self.all.ignorable(place), ..self }
+    }
+
     /// Accepts that the last release cannot read a place: its nodes refuse such values during the deployment, and there
-    /// is no rollback. This excuses no field that those nodes would erase.
+    /// is no rollback. This excuses no field that those nodes would ignore or erase.
     pub fn one_way(self, place: &str) -> Self {
         Self { all: self.all.one_way(place), ..self }
     }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::index::{Declared, Index, IndexValue};
 use crate::record::rows::Layout;
 use crate::record::{digest, is_default};
-use crate::rewrite::unknown_parts;
+use crate::unread::Unread;
 
 /// Decodes a value of the given version, with any conversion. Returns the value encoded again.
 pub(super) type Read = Box<dyn Fn(u32, &[u8], &Layout) -> Result<Bytes, String> + Send + Sync>;
@@ -56,12 +56,12 @@ impl Versioned {
             .unwrap_or_else(|| Err("the value causes a panic".to_owned()))
     }
 
-    /// Fails if this release cannot read a stored value, or would refuse a turn that writes the value again.
+    /// Fails if this release cannot read a stored value, or would refuse every turn that writes the value again.
     pub(super) fn check_stored(&self, version: u32, bytes: &[u8], layout: &Layout) -> Result<(), String> {
         let written = (self.read)(version, bytes, layout)?;
         let rewrite = |bytes: &[u8]| (self.read)(version, bytes, layout).ok();
-        let mut parts = unknown_parts(bytes, &written, version < self.stored.version, &rewrite).into_iter();
-        match parts.find(|part| !self.retired.contains(&part.name.as_str())) {
+        let unread = Unread::of(&Bytes::copy_from_slice(bytes), written, version < self.stored.version, &rewrite);
+        match unread.and_then(|unread| unread.certain_loss(&|name| self.retired.contains(&name))) {
             Some(part) => Err(format!(
                 "a turn would erase `{}`: add an `alias`, or list that name in the kind's `RETIRED_FIELDS`",
                 part.name
@@ -143,6 +143,16 @@ fn conversion(change: &Change<'_>, old: &Stored, part: &Versioned) -> Vec<Findin
         );
         found.push((Fault::Forward, problem_at(place, text)));
     }
+    if old.migrates && old.has_own_version && old.version > 0 {
+        // The last release has stored its values beside its own conversion.
+        let layout = Layout { migrated: Some(old.version), ..Layout::default() };
+        let convert =
+            |value: &Vec<u8>| catch_unwind(AssertUnwindSafe(|| (part.read)(old.version, value, &layout))).ok();
+        let readable = values.iter().filter(|value| read(old.version, value).is_ok());
+        if let Some(error) = readable.filter_map(convert).find_map(Result::err) {
+            found.push((Fault::Forward, problem_at(place, error)));
+        }
+    }
     for field in change.ignored(&|bytes| read(old.version, bytes)) {
         let text = format!(
             "this release would lose this field of version {}: read and convert it in `{migrate}`, or add `.retired({field:?})` to discard its stored values",
@@ -163,7 +173,11 @@ fn conversion(change: &Change<'_>, old: &Stored, part: &Versioned) -> Vec<Findin
     if new.version <= old.reads {
         // The last release accepts the new version, and writes it too: in its own shape, which nothing converts.
         let back = change.misfits(Way::Back, converts || new.reads <= old.reads);
-        for (fault, mut problem) in misfits.into_iter().chain(back) {
+        for (mut fault, mut problem) in misfits.into_iter().chain(back) {
+            if converts && fault == Fault::Ignored {
+                // A field that the conversion fills would stay empty in the values of the last release.
+                fault = Fault::Erased;
+            }
             if converts && fault != Fault::New {
                 problem.text = format!(
                     "the last release accepts version {}, and would store it in the old shape: a change of shape needs a `{version}` above the last release's `{reads}`, which is {}",

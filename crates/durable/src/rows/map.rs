@@ -71,7 +71,8 @@ impl<K, V> Map<K, V> {
     }
 
     /// Converts each value that was stored with a lower [version](Map::version) when it is read. Without this it is read
-    /// as the present type, which works if the new fields have defaults.
+    /// as the present type, which works if the new fields have defaults. Once the version rises again, the function must
+    /// look at [`OldState::version`], or the call is refused.
     #[must_use]
     pub const fn migrate(mut self, migrate: fn(OldState<'_>) -> Result<V, ChildError>) -> Self {
         self.table.migrate = Some(migrate);

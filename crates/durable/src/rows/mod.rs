@@ -20,14 +20,16 @@ pub use self::key::MapKey;
 pub use self::log::{Log, LogRef};
 pub use self::map::{Map, MapRef};
 use self::table::{Table, Versions};
+use crate::env::Env;
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
 use crate::machine::{Changes, Page, Ran};
 use crate::record::rows::{Bounds, Layout};
+use crate::record::spill::alarm_name;
 use crate::record::{Order, encode_value};
-use crate::rewrite::{Unknown, unknown_parts};
 use crate::store::{Entry, Select};
 use crate::tasks::{Reader, lock};
+use crate::unread::{Erased, Kept, Retired, Unread};
 use crate::wire::Refusal;
 
 const MAX_KEY: usize = 1 << 10;
@@ -44,7 +46,7 @@ const PAGE_BYTES: usize = 200 << 10;
 /// A read cannot fail. While the store is down it waits, and the callback is dropped if its call expires. If another
 /// node has changed the child, the callback is dropped and runs again. A value that cannot be decoded refuses the call.
 pub struct Rows {
-    /// `None` unless the kind has set [`Durable::ROWS`].
+    /// `None` unless the kind has set [`Durable::ROWS`], or the child's alarms are in rows.
     source: Option<Source>,
     /// The version of the turn's state, and the kind's versions.
     version: u32,
@@ -55,8 +57,9 @@ pub struct Rows {
     newer: Mutex<BTreeMap<Bytes, u32>>,
     /// The latest rows that the callback has read, and their size in bytes.
     originals: Mutex<(BTreeMap<Bytes, Bytes>, usize)>,
-    /// The parts of the replaced rows that this release does not know.
-    pub(crate) erased: Vec<Unknown>,
+    pub(crate) retired: Retired,
+    /// The values of the replaced rows that the new ones lack.
+    pub(crate) erased: Vec<Erased>,
     /// Set by a change that must refuse the whole call, even if the callback ignores the error.
     pub(crate) refusal: Option<Refusal>,
     logs: BTreeMap<SmolStr, Bounds>,
@@ -74,6 +77,7 @@ pub(crate) enum Source {
 
 impl Rows {
     pub(crate) fn new<D: Durable>(
+        env: Env,
         source: Option<Source>,
         version: u32,
         logs: BTreeMap<SmolStr, Bounds>,
@@ -87,6 +91,7 @@ impl Rows {
             changed_layouts: BTreeSet::new(),
             newer: Mutex::default(),
             originals: Mutex::default(),
+            retired: Retired::of::<D>(env),
             erased: Vec::new(),
             refusal: None,
             logs,
@@ -157,6 +162,11 @@ impl Rows {
         names.iter().map(|name| value(name.as_ref()?)).collect()
     }
 
+    /// Whether a child whose alarms are in rows had this one before the turn.
+    pub(crate) async fn has_alarm(&self, name: &str) -> bool {
+        !self.read(Select::Keys(vec![alarm_name(name)]), 1).await.entries.is_empty()
+    }
+
     /// The first rows of a range: at most `limit` and about [`PAGE_BYTES`], and none only if the range is empty.
     async fn range(&self, range: Select, limit: usize) -> Vec<Entry> {
         let mut select = Some(range);
@@ -199,15 +209,10 @@ impl Rows {
 
         let read = lock(&self.newer).get(&name).copied().unwrap_or(0);
         let (version, layout) = table.write(self.kind, self.version, read, key, &before);
-        let encode = |value| {
-            let bytes = layer::encode(value, MAX_VALUE).map_err(invalid)?;
-            layer::decode::<V>(&bytes).map_err(|error| invalid(format!("it could not be read back: {error}")))?;
-            Ok::<_, DurableError>(Bytes::from([&version.to_be_bytes(), &bytes[..]].concat()))
-        };
-        let row = value
-            .map(encode)
-            .transpose()?
-            .map(|value| Entry::new(name.clone(), value, None));
+        let kept = value.map(|value| self.encode(table, &name, value, &before)).transpose()?;
+        let row = kept
+            .as_ref()
+            .map(|kept| Entry::new(name.clone(), [&version.to_be_bytes(), &kept.bytes[..]].concat().into(), None));
 
         let size = |row: &Option<Entry>| name.len() + row.as_ref().map_or(0, |entry| entry.value.len());
         let replaced = self.changes.get(&name).map(size);
@@ -219,11 +224,14 @@ impl Rows {
         }
 
         self.changed_bytes = bytes;
-        let original = lock(&self.originals).0.remove(&name);
-        if let (Some(stored), Some(_)) = (original, value) {
-            self.note_erased(table, &stored, &before);
-        }
+        lock(&self.originals).0.remove(&name);
         self.changes.insert(name, row);
+        for part in kept.into_iter().flat_map(|kept| kept.erased) {
+            let part = part.in_table(table.name);
+            if !self.erased.contains(&part) {
+                self.erased.push(part);
+            }
+        }
 
         if value.is_some() && layout != before {
             self.layouts.insert(table.label(), layout);
@@ -233,23 +241,44 @@ impl Rows {
         Ok(())
     }
 
-    /// Notes the parts of a stored row that this release does not know, now that the row is replaced.
-    fn note_erased<V: Serialize + DeserializeOwned>(&mut self, table: Table<V>, row: &[u8], layout: &Layout) {
-        let Some((version, stored)) = row.split_first_chunk() else { return };
-        let kind = self.kind;
+    /// Encodes the new value of a row, with the fields of the replaced one that this release does not know.
+    fn encode<V: Serialize + DeserializeOwned>(
+        &self,
+        table: Table<V>,
+        name: &Bytes,
+        value: &V,
+        layout: &Layout,
+    ) -> Result<Kept, DurableError> {
+        let bytes = layer::encode(value, MAX_VALUE).map_err(invalid)?;
+        let kept = match self.unread(table, name, layout) {
+            Some(unread) => unread.keep(bytes, MAX_VALUE, &|name| self.retired.contains(name)),
+            None => Kept { bytes, erased: Vec::new() },
+        };
+
+        layer::decode::<V>(&kept.bytes).map_err(|error| invalid(format!("it could not be read back: {error}")))?;
+        Ok(kept)
+    }
+
+    /// The unread parts of a row that this turn has read or written.
+    fn unread<V: Serialize + DeserializeOwned>(
+        &self,
+        table: Table<V>,
+        name: &Bytes,
+        layout: &Layout,
+    ) -> Option<Unread> {
+        let row = match self.changes.get(name) {
+            Some(written) => written.as_ref()?.value.clone(),
+            None => lock(&self.originals).0.get(name)?.clone(),
+        };
+        let version = row.first_chunk()?;
+        let stored = row.slice(version.len()..);
+
         let rewrite = |bytes: &[u8]| {
-            let value = table.decode(&[version, bytes].concat(), kind, layout).ok()?;
+            let value = table.decode(&[version, bytes].concat(), self.kind, layout).ok()?;
             Some(encode_value(&value))
         };
-        let Some(written) = rewrite(stored) else { return };
-
-        let is_converted = u32::from_be_bytes(*version) < table.versions(kind).0;
-        for part in unknown_parts(stored, &written, is_converted, &rewrite) {
-            let part = part.in_table(table.name);
-            if !self.erased.contains(&part) {
-                self.erased.push(part);
-            }
-        }
+        let is_converted = u32::from_be_bytes(*version) < table.versions(self.kind).0;
+        Unread::of(&stored, rewrite(&stored)?, is_converted, &rewrite)
     }
 
     /// Decodes a row of a map, and keeps its bytes and a later release's version for a `put` of that row.

@@ -106,13 +106,14 @@ impl<V> Table<V> {
         key: &'static str,
         before: &Layout,
     ) -> (u32, Layout) {
-        let layout = Layout { key: SmolStr::new_static(key), ..before.clone() };
-        let Some(own) = self.version else {
-            let has_migration = self.migrate.is_some() && kind.0 > 0;
-            // A release from before the conversion must not erase its record.
-            let migrated = before.migrated.filter(|migrated| has_migration || kind.0 < *migrated);
-            return (state, Layout { migrated: migrated.or(has_migration.then_some(kind.0)), ..layout });
-        };
+        let (present, _) = self.versions(kind);
+        let has_migration = self.migrate.is_some() && present > 0;
+        // A release from before the conversion must not erase its record.
+        let migrated = before.migrated.filter(|migrated| has_migration || present < *migrated);
+        let migrated = migrated.or(has_migration.then_some(present));
+
+        let layout = Layout { key: SmolStr::new_static(key), migrated, ..before.clone() };
+        let Some(own) = self.version else { return (state, layout) };
 
         // Like a state, a row that a later release may have converted must not look old again.
         let version = own.max(read);
@@ -135,6 +136,8 @@ impl<V> Table<V> {
             return Err(Refusal::new(Why::Newer, text));
         }
 
+        // Rule 86: a row that was written beside a conversion has the form that this conversion gives.
+        let migrated = layout.migrated.filter(|migrated| *migrated <= version);
         let version = if (self.inherited.0..=self.inherited.1).contains(&version) {
             self.inherited.0
         } else {
@@ -144,7 +147,7 @@ impl<V> Table<V> {
         let migrate = self.migrate.filter(|_| version < own);
         let value = migrate.map_or_else(|| old.read(), |migrate| migrate(old));
 
-        // Rule 86: the kind's version may have risen for another reason. A converted row is still right if the function
+        // The version may have risen for another reason. A converted row is still right if the function
         // has looked at its version or left it unchanged, or if the row no longer fits the type without the function.
         let is_right = |value: &V| {
             old.read::<V>()
@@ -152,18 +155,20 @@ impl<V> Table<V> {
                 .is_none_or(|plain| self.is_same.is_some_and(|is_same| is_same(&plain, value)))
         };
 
-        if let Some(migrated) = layout
-            .migrated
-            .filter(|migrated| *migrated <= version && self.version.is_none())
+        if let Some(migrated) = migrated
             && migrate.is_some()
             && !is_version_read.load(Ordering::Relaxed)
             && !value.as_ref().is_ok_and(is_right)
         {
-            return Err(unreadable(format!(
-                "of version {version} could be converted a second time: give the {} versions of its own, with \
-                 `.inherited({migrated}..={reads})` unless its values have changed again",
-                self.sort
-            )));
+            let remedy = match self.version {
+                Some(_) => "let `migrate` choose its steps by `old.version()`".to_owned(),
+                None => format!(
+                    "give the {} versions of its own, with `.inherited({migrated}..={reads})` unless its values have \
+                     changed again",
+                    self.sort
+                ),
+            };
+            return Err(unreadable(format!("of version {version} could be converted a second time: {remedy}")));
         }
 
         let remedy = match migrate {

@@ -20,6 +20,7 @@ use super::moving::announce_idle;
 use super::reindexing::keep_indexes;
 use super::shard::Range;
 use super::standing_in::{end_stand_ins, keep_stand_ins, take_node_calls, watch_contact};
+use super::vetting;
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Maintenance;
 use crate::store::StoreId;
@@ -50,6 +51,7 @@ pub(super) async fn start_keepers(node: &DurableLayer) {
     node.layer.spawn(probe_store(node.clone()));
     node.layer.spawn(keep_shards(node.clone()));
     take_node_calls(node);
+    vetting::answer_questions(node);
     keep_indexes(node);
     node.layer.spawn(keep_stand_ins(node.clone()));
     node.layer.spawn(watch_contact(node.clone()));
@@ -149,18 +151,25 @@ async fn keep_shards(node: DurableLayer) {
 
     // Before the first shard runs, so that the store has its mark and its kinds before it has a child.
     node.state.probing.lock().await.keep_control(&node).await;
+    vetting::try_sample(&node).await;
 
     let mut has_relay = false;
+    let mut must_defer = false;
     while hub.is_alive() {
         // Before the node is ready, so that its program can send at once.
         has_relay = has_relay || start_relay(&node).await;
         follow_move(&node).await;
+        must_defer = vetting::must_defer(&node).await.unwrap_or(must_defer);
         let Survey { missing, refusal, .. } = survey(&node);
 
         // A node on the former store stays ready while the others restart on the new one, and declares nothing.
         let has_moved = node.state.condition.maintenance() == Some(Maintenance::Moved);
         let refusal = refusal.filter(|_| !has_moved);
-        node.layer.hold_readiness(refusal.is_some().then_some(NotReady::OtherStore));
+        let obstacle = match refusal {
+            Some(_) => Some(NotReady::OtherStore),
+            None => must_defer.then_some(NotReady::UndecodableStates),
+        };
+        node.layer.hold_readiness(obstacle);
 
         if let Some(error) = refusal.as_ref()
             && trouble.happened(node.layer.now()).is_some()

@@ -3,6 +3,7 @@
 //! The numbered rules are in `docs/internals/durable-protocol.md`.
 
 use std::marker::PhantomData;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use process_hub_typed::__private::layer::{self, Layer};
 use process_hub_typed::{CallError, ChildId, ChildSpec, CodecError, HubId, Runtime, SpecError, SpecExt};
+use serde::{Deserialize, Serialize};
 #[cfg(feature = "json")]
 use serde_json::Value;
 
@@ -21,9 +23,9 @@ use crate::kind::{Durable, OldState, Parked, decode_message, decode_query};
 use crate::machine::{Address, Job, KindConfig, Note, Ran, Work, space};
 use crate::record::{MAX_RECORD, Order, Pending, Receiver, State, brief, encode_value};
 use crate::requests::{AnyActivity, Results};
-use crate::rewrite::{Unknown, unknown_parts, would_erase};
 use crate::rows::{Rows, Source};
 use crate::turn::Turn;
+use crate::unread::{Erased, Kept, Retired, Unread, would_erase};
 use crate::wire::{Answer, MAX_MESSAGE, Refusal, Request, Why};
 
 /// The minimum for `KEEP_KEYS`. With less, a caller could still be retrying a call after the child has forgotten the
@@ -46,6 +48,16 @@ pub(crate) enum JsonRequest {
     Query,
     /// A message from the inbox.
     Queued,
+}
+
+/// How well a release reads a stored state, from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Fit {
+    /// Every turn that writes the state is refused.
+    Refused,
+    /// The state has values that the release only carries. A turn that leaves their place uncertain is refused.
+    Carried,
+    Whole,
 }
 
 pub(crate) trait AnyKind: Send + Sync {
@@ -74,6 +86,7 @@ pub(crate) trait AnyKind: Send + Sync {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Answer, CallError>>;
     fn run<'a>(&self, node: &'a DurableLayer, address: &'a Address, job: Job) -> BoxFuture<'a, Ran>;
+    fn fit(&self, node: &DurableLayer, state: State) -> Fit;
     /// The index of a stored state. It runs the user's code, which may panic.
     fn index(&self, state: State) -> Result<Option<Arc<Index>>, String>;
 
@@ -160,6 +173,21 @@ impl<D: Durable> AnyKind for Typed<D> {
         Results::<D>::declared().check()
     }
 
+    fn fit(&self, node: &DurableLayer, state: State) -> Fit {
+        let retired = Retired::of::<D>(Env::Node(node.clone()));
+        let is_retired = |name: &str| retired.contains(name);
+        let judge = || {
+            let Ok(child) = read_state::<D>(Some(state.clone())) else { return Fit::Refused };
+            match unread_in_state(&state, &child) {
+                Some(unread) if unread.certain_loss(&is_retired).is_some() => Fit::Refused,
+                Some(unread) if unread.has_value(&is_retired) => Fit::Carried,
+                _ => Fit::Whole,
+            }
+        };
+
+        catch_unwind(AssertUnwindSafe(judge)).unwrap_or(Fit::Refused)
+    }
+
     fn index(&self, state: State) -> Result<Option<Arc<Index>>, String> {
         Index::of(&read_state::<D>(Some(state)).map_err(|refusal| refusal.text)?)
     }
@@ -187,7 +215,8 @@ impl<D: Durable> AnyKind for Typed<D> {
 
         let scope = layer::spans_are_on().then(|| node.scope(D::KIND, &address.id, &job));
         let running = Box::pin(async move {
-            let reader = D::ROWS.then(|| Arc::new(Reader::new(node.clone(), address.clone())));
+            let may_read_alarms = job.alarms.is_none() && !matches!(job.work, Work::Query(_));
+            let reader = (D::ROWS || may_read_alarms).then(|| Arc::new(Reader::new(node.clone(), address.clone())));
             let env = Env::Node(node.clone());
             let rows = reader.clone().map(Source::Node);
             let callback = async { run::<D>(env, address, job, rows).await.unwrap_or_else(Ran::Refused) };
@@ -200,6 +229,9 @@ impl<D: Durable> AnyKind for Typed<D> {
                 None => node.layer.guard(D::TURN_TIMEOUT, callback).await,
             };
 
+            if let Ok(Ran::Refused(Refusal { why: Why::Newer | Why::Unreadable, .. })) = &ran {
+                node.state.refused.add(address);
+            }
             ran.unwrap_or_else(|error| Ran::Failed(error.to_string()))
         });
 
@@ -215,7 +247,7 @@ impl<D: Durable> AnyKind for Typed<D> {
             json: &Value,
             signatures: &[layer::Signature],
         ) -> Result<Bytes, String> {
-            let request = T::deserialize(json).map_err(|error| error.to_string())?;
+            let request = T::deserialize(json).map_err(|error| layer::without_value(&error.to_string()))?;
             crate::rewrite::Distortion::of(&request).map_or(Ok(()), |distortion| Err(distortion.to_string()))?;
             layer::encode_request(&request, signatures, MAX_MESSAGE).map_err(|error| error.to_string())
         }
@@ -245,19 +277,23 @@ pub(crate) async fn run<D: Durable>(
     job: Job,
     rows: Option<Source>,
 ) -> Result<Ran, Refusal> {
-    let Job { state, published, logs, layouts, work, principal, .. } = job;
+    let Job { state, published, logs, layouts, alarms, work, principal, .. } = job;
     let version = state.as_ref().map_or(D::VERSION, |state| state.version.max(D::VERSION));
 
     let before = state.as_ref().map(|state| state.bytes.clone());
     let mut child = read_state::<D>(state.clone())?;
-    let mut unknown = match state {
-        Some(state) if !matches!(work, Work::Query(_)) => unknown_in_state(&state, &child),
-        _ => Vec::new(),
+    let unread = match state {
+        Some(state) if !matches!(work, Work::Query(_)) => unread_in_state(&state, &child),
+        _ => None,
     };
 
-    let rows = Rows::new::<D>(rows, version, logs, layouts);
+    let rows = Rows::new::<D>(env.clone(), rows, version, logs, layouts);
     let mut turn = Turn::begin(address.id.clone(), env, sender(&work), published, rows);
     turn.principal = principal;
+    turn.alarms = alarms;
+    if let Work::Alarm(name) = &work {
+        turn.firing = Some(name.clone());
+    }
 
     let mut rolls_back = false;
     let reply = match &work {
@@ -311,24 +347,59 @@ pub(crate) async fn run<D: Durable>(
         return Ok(Ran::Done { state: None, orders: Vec::new(), reply: reply.clone() });
     }
 
-    // Only a turn that writes the child can erase anything, and a deletion does so on purpose.
-    if reply.is_ok() && !turn.orders.contains(&Order::Delete) {
-        unknown.append(&mut turn.rows.erased);
-        check_erasure::<D>(&turn.env, address, unknown)?;
-    }
-    turn.orders.extend(turn.rows.into_orders());
-
-    let reply = reply.and_then(|reply| {
-        if D::INDEX_VERSION > 0 && !turn.orders.contains(&Order::Delete) {
-            turn.orders.extend(Index::of(&child)?.map(Order::Index));
+    Ok(match reply.and_then(|reply| Ok((reply, encode_state(&child)?))) {
+        Ok((reply, bytes)) => {
+            let bytes = keep_unread(&mut turn, address, unread, bytes)?;
+            conclude(&child, turn, State { version, bytes }, before, reply).unwrap_or_else(Ran::Failed)
         }
-        Ok(reply)
-    });
-
-    Ok(match (reply, write_state(&child, before)) {
-        (Ok(reply), Ok(bytes)) => Ran::Done { state: Some(State { version, bytes }), orders: turn.orders, reply },
-        (Err(text), _) | (_, Err(text)) => Ran::Failed(text),
+        Err(text) => Ran::Failed(text),
     })
+}
+
+/// Adds the unread fields of the stored state to the new one. Refuses a turn that would erase a value of the state or
+/// of a row.
+fn keep_unread<D: Durable>(
+    turn: &mut Turn<D>,
+    address: &Address,
+    unread: Option<Unread>,
+    state: Bytes,
+) -> Result<Bytes, Refusal> {
+    // A deletion erases everything on purpose.
+    if turn.orders.contains(&Order::Delete) {
+        return Ok(state);
+    }
+
+    let Kept { bytes, mut erased } = match unread {
+        Some(unread) => unread.keep(state, MAX_RECORD, &|name| turn.rows.retired.contains(name)),
+        None => Kept { bytes: state, erased: Vec::new() },
+    };
+    erased.append(&mut turn.rows.erased);
+    check_erasure(turn, address, erased)?;
+    Ok(bytes)
+}
+
+/// The result of a turn that writes `state`. `before` is the stored state.
+fn conclude<D: Durable>(
+    child: &D,
+    turn: Turn<D>,
+    state: State,
+    before: Option<Bytes>,
+    reply: Bytes,
+) -> Result<Ran, String> {
+    let mut orders = turn.orders;
+    orders.extend(turn.rows.into_orders());
+    if D::INDEX_VERSION > 0 && !orders.contains(&Order::Delete) {
+        orders.extend(Index::of(child)?.map(Order::Index));
+    }
+
+    // A child could answer no further call if its state could not be read back.
+    if before.as_ref() != Some(&state.bytes) {
+        let remedy = "give each field that serde may skip a default";
+        layer::decode::<D>(&state.bytes)
+            .map_err(|error| format!("its state could not be read back ({error}): {remedy}"))?;
+    }
+
+    Ok(Ran::Done { state: Some(state), orders, reply })
 }
 
 /// Decodes a message or a query, and reports an argument that is ignored.
@@ -349,21 +420,20 @@ fn read_request<D: Durable, T: serde::de::DeserializeOwned>(
 }
 
 /// The parts of a stored state that `child`, which was read from it, has lost.
-fn unknown_in_state<D: Durable>(state: &State, child: &D) -> Vec<Unknown> {
+fn unread_in_state<D: Durable>(state: &State, child: &D) -> Option<Unread> {
     let rewrite = |bytes: &[u8]| {
         let state = State { version: state.version, bytes: Bytes::copy_from_slice(bytes) };
         read_state::<D>(Some(state)).ok().map(|child| encode_value(&child))
     };
-    unknown_parts(&state.bytes, &encode_value(child), state.version < D::VERSION, &rewrite)
+    Unread::of(&state.bytes, encode_value(child), state.version < D::VERSION, &rewrite)
 }
 
 /// Refuses a turn that would erase a part that neither the kind nor an operator has retired.
-fn check_erasure<D: Durable>(env: &Env, address: &Address, mut parts: Vec<Unknown>) -> Result<(), Refusal> {
+fn check_erasure<D: Durable>(turn: &Turn<D>, address: &Address, mut parts: Vec<Erased>) -> Result<(), Refusal> {
+    // Only a loss by a label is reported.
     parts.retain(|part| !D::RETIRED_FIELDS.contains(&part.name.as_str()));
-    let node = if let Env::Node(node) = env { Some(node) } else { None };
-    let is_retired =
-        |part: &Unknown| node.is_some_and(|node| layer::is_retired_by_label(node.layer.hub(), D::KIND, &part.name));
-    let (retired, kept): (Vec<_>, Vec<_>) = parts.into_iter().partition(is_retired);
+    let node = if let Env::Node(node) = &turn.env { Some(node) } else { None };
+    let (retired, kept): (Vec<_>, Vec<_>) = parts.into_iter().partition(|part| turn.rows.retired.contains(&part.name));
 
     if !kept.is_empty() {
         let text = would_erase(D::KIND, &kept);
@@ -402,21 +472,13 @@ fn readable(value: &[u8]) -> String {
     brief(&words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" "))
 }
 
-/// Encodes a state, and checks that it can be read back: the child could otherwise answer no further call.
-fn write_state<D: Durable>(child: &D, before: Option<Bytes>) -> Result<Bytes, String> {
-    let bytes = layer::encode(child, MAX_RECORD).map_err(|error| match error {
+fn encode_state<D: Durable>(child: &D) -> Result<Bytes, String> {
+    layer::encode(child, MAX_RECORD).map_err(|error| match error {
         CodecError::TooLarge { .. } => {
             format!("its state cannot be stored: {error}, and move what grows to a map or a log")
         }
         error => format!("its state cannot be stored: {error}"),
-    })?;
-
-    if before.as_ref() != Some(&bytes) {
-        let remedy = "give each field that serde may skip a default";
-        layer::decode::<D>(&bytes).map_err(|error| format!("its state could not be read back ({error}): {remedy}"))?;
-    }
-
-    Ok(bytes)
+    })
 }
 
 /// Decodes a stored state, or returns the default if there is none. Rule 10: a state that cannot be read is refused,

@@ -17,6 +17,7 @@ mod setup;
 mod shard;
 pub(crate) mod standing_in;
 mod state;
+mod vetting;
 
 use std::sync::Arc;
 use std::time::Duration;

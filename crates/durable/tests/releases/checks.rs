@@ -136,6 +136,10 @@ fn cents() -> Map<u32, u64> {
     OWED.migrate(|old| Ok(old.read::<u64>()? * 100))
 }
 
+fn cents_once() -> Map<u32, u64> {
+    OWED.migrate(|old| Ok(old.read::<u64>()? * if old.version() == 0 { 100 } else { 1 }))
+}
+
 #[test]
 fn careless_changes_are_rejected_with_their_place() {
     let card = Method::Card { last: 1 };
@@ -201,7 +205,18 @@ fn careless_changes_are_rejected_with_their_place() {
         (
             state::<Post, 0>(),
             state::<Defaulted, 0>(),
-            "hook/state.number: the last release would refuse a turn",
+            "hook/state.number: may the last release ignore this new field?",
+        ),
+        (state::<Vec<Post>, 0>(), state::<Vec<Defaulted>, 0>(), "It refuses a turn that edits"),
+        (
+            state::<Defaulted, 0>(),
+            state::<Counted, 0>().ignorable("hook/state"),
+            "hook/state.count: the last release cannot read this name",
+        ),
+        (
+            map::<_, 0>(cents().version(1).reads(2)),
+            map::<_, 0>(cents().version(2)),
+            "hook/map/owed: a row of version 1 could be converted a second time",
         ),
         (state::<Post, 0>(), state::<Defaulted, 110>(), "hook/state: the last release refuses version 1"),
         (state::<Post, 0>(), state::<Reshaped, 110>().one_way("hook"), "`migrate_state` has failed"),
@@ -259,6 +274,7 @@ fn careful_changes_are_accepted() {
         vec![activity::<Post>(), activity::<Defaulted>(), activity::<Numbered>()],
         vec![state::<Post, 0>(), state::<Defaulted, 10>(), state::<Defaulted, 110>()],
         vec![message::<Counted>(), message::<Lost>().retired("hook/message.count/number")],
+        vec![state::<Post, 0>(), state::<Defaulted, 0>().ignorable("hook/state.number")],
         vec![state::<Post, 1>(), state::<Post, 4>()],
         vec![state::<Defaulted, 0>(), state::<Aliased, 0>(), state::<Counted, 0>()],
         vec![state::<NoTier, 0>(), state::<Tier, 10>(), state::<Tier, 110>()],
@@ -266,7 +282,7 @@ fn careful_changes_are_accepted() {
         vec![message::<NoTier>(), message::<Tier>()],
         vec![map::<_, 0>(OWED), renamed_map],
         vec![map::<_, 120>(cents()), map::<_, 220>(cents().inherited(1..=2))],
-        vec![map::<_, 220>(cents().inherited(1..=2).reads(3)), map::<_, 220>(cents().inherited(1..=2).version(3))],
+        vec![map::<_, 220>(cents().inherited(1..=2).reads(3)), map::<_, 220>(cents_once().inherited(1..=2).version(3))],
     ] {
         for (last, this) in releases.iter().zip(&releases[1..]) {
             let description = last.describe().unwrap();

@@ -142,11 +142,7 @@ fn a_conversion_must_read_each_stored_field() {
         // No waiver helps, because the nodes would refuse the turn.
         let place = format!("book/{field}");
         let this = this.one_way("book").retired(&place);
-        assert_rejected(
-            &last,
-            &this,
-            &format!("{place}: this release would lose this field, so its nodes would refuse"),
-        );
+        assert_rejected(&last, &this, &format!("{place}: this release would lose this field, so its nodes may refuse"));
     }
     assert_accepted(&state::<Single, 1>(), &state::<Unconverted, 122>().one_way("book"));
     assert_accepted(&state::<Shelves<Returned>, 0>(), &state::<Shelves<Returns>, 111>().one_way("book"));
@@ -169,10 +165,17 @@ fn a_removed_field_must_be_retired_by_the_kind() {
 }
 
 #[test]
-fn a_new_field_needs_a_blank_default() {
-    let problem = "book/state.paid: the last release refuses to erase this field's default";
-    assert_rejected(&state::<Single, 0>(), &state::<Billed, 1>(), problem);
-    assert_accepted(&state::<Single, 0>(), &state::<Returned, 1>());
+fn an_announced_field_of_an_item_needs_a_blank_default() {
+    let problem = "book/state.books[][]::Ok.paid: the last release may refuse a turn that changes an item";
+    assert_rejected(&state::<Shelves<Single>, 0>(), &state::<Shelves<Billed>, 1>(), problem);
+    assert_accepted(&state::<Shelves<Single>, 0>(), &state::<Shelves<Returned>, 1>());
+    assert_accepted(&state::<Single, 0>(), &state::<Billed, 1>());
+}
+
+#[test]
+fn a_release_does_not_both_remove_and_add_a_field() {
+    let this = state::<Returns, 100>().ignorable("book/state.returns");
+    assert_rejected(&state::<Returned, 0>(), &this, "book/state.returned: the last release would take a new field");
 }
 
 #[test]
@@ -233,5 +236,5 @@ fn a_waiver_excuses_only_its_own_sort_of_problem() {
     let widened = methods::<Shelve<u64>>().unused("book/message::Shelve");
     assert_rejected(&announced, &widened, "book/message::Shelve: this release writes u64");
     let extended = state::<Returned, 0>().one_way("book/state");
-    assert_rejected(&state::<Single, 0>(), &extended, "book/state.returned: the last release would refuse a turn");
+    assert_rejected(&state::<Single, 0>(), &extended, "book/state.returned: may the last release ignore");
 }

@@ -1,6 +1,8 @@
 //! One store under several releases of a kind.
 
 #[cfg(feature = "json")]
+mod carried;
+#[cfg(feature = "json")]
 pub(crate) mod checks;
 #[cfg(feature = "json")]
 mod conversions;

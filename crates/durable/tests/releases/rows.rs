@@ -26,6 +26,8 @@ enum Owed {
     /// Cents after the kind's versions 1 and 2, and then tenths of them.
     InheritedCents,
     Mills,
+    /// The version has risen for another reason, and the function is still that of `Cents`.
+    CentsAgain,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -63,6 +65,7 @@ impl<const VERSION: u32> Durable for Book<VERSION> {
             Owed::Euros => OWED.version(0),
             Owed::EurosOrCents => OWED.version(0).reads(1),
             Owed::Cents => OWED.version(1).migrate(to_cents),
+            Owed::CentsAgain => OWED.version(2).migrate(to_cents),
             Owed::CentsByKind => OWED.migrate(to_cents),
             Owed::CentsByVersion => OWED.migrate(|old| if old.version() == 0 { to_cents(old) } else { old.read() }),
             Owed::CentsBySize => OWED.migrate(|old| if old.read::<u64>()? < 100 { to_cents(old) } else { old.read() }),
@@ -127,6 +130,18 @@ async fn a_value_is_converted_once_or_refused() {
         for key in 1..=5 {
             assert_eq!(book.call(Entry::Get(owed, key)).await, Ok(Some(value)), "key {key}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_higher_version_of_the_map_does_not_convert_a_value_again() {
+    for cents in [Owed::Cents, Owed::CentsByKind] {
+        let (_node, _, book) = start::<Book<1>>(Memory::default()).await;
+        book.call(Entry::Put(Owed::Euros, 1, 7)).await.unwrap();
+        book.call(Entry::Put(cents, 2, 700)).await.unwrap();
+
+        assert_eq!(book.call(Entry::Get(Owed::CentsAgain, 1)).await, Ok(Some(700)));
+        assert_error(book.call(Entry::Get(Owed::CentsAgain, 2)).await, ErrorKind::Unreadable, "`old.version()`");
     }
 }
 

@@ -38,6 +38,14 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
     let handover = super::handover::callbacks(kind);
     let event = super::show_event(kind);
+    let show_subscriber = subscriber.map(|_| {
+        quote! {
+            #(#conditions)*
+            fn __show_subscriber(__to: &mut impl ::process_hub::__private::MovedType) {
+                ::process_hub::__private::MovedType::is::<<Self as ::process_hub::Presence>::Subscriber>(__to);
+            }
+        }
+    });
     let mailbox = kind.options.mailbox.iter();
     let idle = kind.options.idle.iter();
     let start_signature = signatures::of_start(kind, start);
@@ -96,6 +104,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
             #handover
             #event
+            #show_subscriber
             #(#overrides)*
         }
 

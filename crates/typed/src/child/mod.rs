@@ -223,6 +223,10 @@ pub trait Child: Sized + Send + 'static {
     #[doc(hidden)]
     fn __show_event(_: &mut impl MovedType) {}
 
+    /// Likewise, the type of its subscribers' values.
+    #[doc(hidden)]
+    fn __show_subscriber(_: &mut impl MovedType) {}
+
     /// How long a handover waits for replies that were deferred with [`Context::reply_later`]. The wait is at most half
     /// of the migration's `state_query_timeout`, and of the time that a leave has left. Timers, streams and the results
     /// of tasks are handled meanwhile, and new messages wait for the successor.

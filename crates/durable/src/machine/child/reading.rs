@@ -14,6 +14,7 @@ use super::waking::Wake;
 use super::{Call, Child, Step};
 use crate::machine::{Changes, Effect, Lookup, Note, Page, Ticket};
 use crate::record::rows::{Area, PREFIX};
+use crate::record::spill::{alarm_name, is_alarm};
 use crate::store::{Entry, RowPage, RowRead, Select, StoreError};
 use crate::wire::Op;
 
@@ -79,6 +80,10 @@ impl Draft {
 
     /// As much of a lookup as memory can answer. `None` if that is nothing.
     fn answer(&self, lookup: &Lookup) -> Option<Page> {
+        if let Some(page) = self.known_alarm(&lookup.select) {
+            return Some(page);
+        }
+
         let Some(select) = self.locate(&lookup.select) else { return Some(Page::default()) };
         let Select::Keys(keys) = select else { return None };
         let known: Vec<_> = keys.iter().map_while(|key| self.layers.get(key)).collect();
@@ -88,6 +93,16 @@ impl Draft {
             None
         };
         Some(named(Page { entries: known.into_iter().flatten().cloned().collect(), last }))
+    }
+
+    /// The answer to a lookup of one alarm that memory knows. Its row may be outdated until the next write.
+    fn known_alarm(&self, select: &Select) -> Option<Page> {
+        let Select::Keys(names) = select else { return None };
+        let name = names.first().filter(|name| is_alarm(name) && self.knows(name))?;
+
+        let is_set = self.record.alarms.keys().any(|alarm| alarm_name(alarm) == *name);
+        let entry = is_set.then(|| Entry::new(name.clone(), Bytes::new(), None));
+        Some(Page { entries: Vec::from_iter(entry), last: None })
     }
 
     /// The rows that a call needs before it can run.

@@ -4,6 +4,7 @@
 mod condition;
 pub(super) mod leaves;
 mod rare;
+mod refused;
 mod report;
 pub(super) mod routes;
 mod side_reads;
@@ -19,6 +20,7 @@ use process_hub_typed::Runtime;
 
 use self::condition::Condition;
 use self::leaves::Leaves;
+use self::refused::Refused;
 use self::report::Reporter;
 use self::routes::Routes;
 use self::side_reads::SideReads;
@@ -53,6 +55,7 @@ pub(crate) struct State {
     pub(crate) work: WorkMeters,
     pub(super) routes: Routes,
     pub(super) leaves: Leaves,
+    pub(super) refused: Refused,
     pub(super) probing: tokio::sync::Mutex<Probing>,
 }
 
@@ -91,6 +94,7 @@ impl State {
             storage,
             stand_ins: StandIns::default(),
             leaves: Leaves::default(),
+            refused: Refused::new(layer.wall_clock_ms()),
             probing: Probing::new(layer.hub())?.into(),
             observer: setup.observer.clone(),
             numbers: (0..setup.sizes.stripes).map(numbers).collect(),

@@ -2,6 +2,7 @@
 //! scripts use.
 
 use bytes::Bytes;
+use process_hub_codec::__private::without_value;
 use process_hub_core::id::Kind;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -91,7 +92,9 @@ impl KindJson<'_> {
     fn error(&self, subject: &'static str, problem: ConversionError) -> JsonError {
         let kind = self.kind.clone();
         match problem {
-            ConversionError::Json(error) => JsonError::Mismatch { kind, what: subject, problem: error.to_string() },
+            ConversionError::Json(error) => {
+                JsonError::Mismatch { kind, what: subject, problem: without_value(&error.to_string()) }
+            }
             ConversionError::Codec(source) => JsonError::Codec { kind, source },
         }
     }

@@ -43,7 +43,7 @@ impl Change<'_> {
     }
 
     /// The problems that the shapes show in one direction. `erases` is whether the reader would store a value again
-    /// without the fields that it does not know.
+    /// although it does not know all its parts.
     #[must_use]
     pub fn misfits(&self, way: Way, erases: bool) -> Vec<Finding> {
         self.comparison(way, erases).found
@@ -64,7 +64,9 @@ impl Change<'_> {
         self.judge_removed_fields(&mut found, rewrite, "if it has a new name, add an `alias`");
 
         found.extend(self.back(erases));
-        found.extend(self.unblank_defaults(rewrite));
+        if !erases {
+            found.extend(self.unblank_defaults(rewrite));
+        }
         found
     }
 

@@ -23,8 +23,10 @@ pub enum Fault {
     New,
     /// The last release refuses a changed type or a higher version.
     Changed,
-    /// The last release accepts a value, but cannot store it again with all its fields.
+    /// The last release accepts a value, but cannot store it again with all its parts.
     Erased,
+    /// The last release keeps a new field of a stored value, but does not act on it.
+    Ignored,
     /// This release refuses a value for a field that it has removed. No waiver excuses that.
     Unretired,
 }
@@ -35,8 +37,10 @@ pub type Finding = (Fault, Problem);
 /// Collects the problems of one direction.
 pub(super) struct Comparison {
     pub(super) way: Way,
-    /// Whether the reader would store a value again without the fields that it does not know.
+    /// Whether the reader would store a value again although it does not know all its parts.
     erases: bool,
+    /// Whether the comparison is within the items of a list.
+    is_in_list: bool,
     pub(super) found: Vec<Finding>,
     /// The places of the methods whose arguments have another layout in each release.
     pub(super) relaid: Vec<String>,
@@ -44,7 +48,7 @@ pub(super) struct Comparison {
 
 impl Comparison {
     pub(super) fn new(way: Way, erases: bool) -> Self {
-        Self { way, erases, found: Vec::new(), relaid: Vec::new() }
+        Self { way, erases, is_in_list: false, found: Vec::new(), relaid: Vec::new() }
     }
 
     /// `back` is the category of the problem if the last release is the reader.
@@ -68,7 +72,11 @@ impl Comparison {
             (_, Shape::Scalar(read)) if read == "anything" => {}
             (Shape::Option(written), Shape::Option(read)) => self.shapes(place, written, read),
             (written, Shape::Option(read)) => self.shapes(place, written, read),
-            (Shape::List(written), Shape::List(read)) => self.shapes(&format!("{place}[]"), written, read),
+            (Shape::List(written), Shape::List(read)) => {
+                let was_in_list = std::mem::replace(&mut self.is_in_list, true);
+                self.shapes(&format!("{place}[]"), written, read);
+                self.is_in_list = was_in_list;
+            }
             (Shape::Map(written_key, written), Shape::Map(key, read)) => {
                 self.shapes(&format!("{place}[key]"), written_key, key);
                 self.shapes(&format!("{place}[]"), written, read);
@@ -135,14 +143,27 @@ impl Comparison {
             let text = format!("{reader} refuses this field: remove `deny_unknown_fields` one release earlier");
             self.report(Fault::New, place, text);
         } else if self.erases {
-            let remedy = "raise `READS`, and use the field one release later";
-            let text = format!("the last release would refuse a turn that erases this field: {remedy}");
-            self.report(Fault::Erased, place, text);
+            self.ask_about_new("this new field", place);
         } else if reader_has_new_field && self.way == Way::Forward {
             let remedy = "if that is its new name, add an `alias`";
             let text = format!("this release drops this field, and has a new one: {remedy}");
             self.report(Fault::Forward, place, text);
         }
+    }
+
+    /// Only the user knows whether the last release's code stays right while it ignores a stored field.
+    fn ask_about_new(&mut self, field: &str, place: &str) {
+        let condition = if self.is_in_list {
+            " It refuses a turn that edits, replaces or moves an item of the list."
+        } else {
+            ""
+        };
+        let text = format!(
+            "may the last release ignore {field}? It keeps the value, but neither reads nor updates it.{condition} If \
+             so, add `.ignorable({place:?})`. If not, as for a flag that freezes an account, raise `READS`, and use the \
+             field with a higher `VERSION` one release later"
+        );
+        self.report(Fault::Ignored, place, text);
     }
 
     /// Reports the fields that the reader needs, and the writer may omit.
@@ -224,11 +245,11 @@ impl Comparison {
             // The other direction reports a sample that this release cannot read.
             let Ok(again) = rewrite(sample) else { continue };
 
-            let text = format!("this release writes {again} in place of {sample}: change it in two releases");
             if !covers(&again, sample) {
+                let text = format!("this release writes {again} in place of {sample}: change it in two releases");
                 self.report(Fault::Changed, place, text);
             } else if self.erases && again != *sample {
-                self.report(Fault::Erased, place, text);
+                self.ask_about_new(&format!("the new fields in {again}"), place);
             }
         }
 

@@ -27,16 +27,17 @@ impl Change<'_> {
 
             found.retain(|(fault, problem)| *fault != Fault::Forward || !is_within(&problem.place, &place));
             if !is_retired {
-                let refusal = if fault == Fault::Unretired {
-                    ", so its nodes would refuse the value"
-                } else {
-                    ""
+                let refusal = match (fault, keeping) {
+                    // A node carries the field, until a later release adds one and makes the two look like a rename.
+                    (Fault::Unretired, Keeping::Stored) => ", so its nodes may refuse the value",
+                    (Fault::Unretired, _) => ", so its nodes would refuse the value",
+                    _ => "",
                 };
                 let text = format!(
                     "this release would lose this field{refusal}: {mend}, or list `{name}` in the kind's `RETIRED_FIELDS`"
                 );
                 found.push((fault, Problem::new(&place, text)));
-            } else if keeping != Keeping::Stored && self.writes_unknown_field() {
+            } else if self.writes_unknown_field() {
                 let text = format!(
                     "the last release would take a new field for this one under another name, and refuse the state: add fields in another release, or give up the rollback with `.one_way({place:?})`"
                 );
@@ -45,29 +46,29 @@ impl Change<'_> {
         }
     }
 
-    /// The new fields of a stored value that have content before any code uses them. The last release would refuse the
-    /// turns of each child that this release has written.
+    /// The new fields in the items of a stored value that have content before any code uses them. The last release would
+    /// refuse the turns that leave the place of such a field uncertain.
     pub(super) fn unblank_defaults(&self, rewrite: Rewrite<'_>) -> Vec<Finding> {
         if self.part.keeping != Some(Keeping::Stored) {
             return Vec::new();
         }
 
         let problem = |place: String| {
-            let text = "the last release refuses to erase this field's default, which is not empty, zero or false: omit \
-                        the default with `skip_serializing_if`";
+            let text = "the last release may refuse a turn that changes an item with this field's default, which is not \
+                        empty, zero or false: omit the default with `skip_serializing_if`";
             (Fault::Changed, Problem::new(&place, text.to_owned()))
         };
 
         let places = self.recorded().added(rewrite, |value| !is_blank(value));
-        places.into_iter().map(problem).collect()
+        places.into_iter().filter(|place| place.contains("[]")).map(problem).collect()
     }
 
     /// Whether the last release lacks a field of this one, even a field that is skipped when empty.
     fn writes_unknown_field(&self) -> bool {
         let erased = self.misfits(Way::Back, true);
-        erased
-            .iter()
-            .any(|(fault, problem)| *fault == Fault::Erased && field_name(&problem.place).is_some())
+        erased.iter().any(|(fault, problem)| {
+            matches!(fault, Fault::Erased | Fault::Ignored) && field_name(&problem.place).is_some()
+        })
     }
 }
 

@@ -42,7 +42,7 @@ pub struct Release {
     mistakes: Vec<Problem>,
 }
 
-/// One call of [`Release::unused`], [`Release::one_way`] or [`Release::retired`].
+/// One call of a method such as [`Release::unused`].
 struct Waiver {
     method: &'static str,
     faults: &'static [Fault],
@@ -69,7 +69,8 @@ impl Release {
         Self::default()
     }
 
-    /// Adds an ordinary kind: its arguments, messages and replies, and the events and the state that its macro declares.
+    /// Adds an ordinary kind: its arguments, messages and replies, and the events, the subscribers and the state that its
+    /// macro declares.
     pub fn child<C: Child>(self) -> Self {
         let mut moved = MovedPart::default();
         C::__show_moved(&mut moved);
@@ -95,6 +96,8 @@ impl Release {
     fn ordinary<C: Child>(self, state: Option<Part>) -> Self {
         let mut event = EventPart::default();
         C::__show_event(&mut event);
+        let mut subscriber = EventPart::default();
+        C::__show_subscriber(&mut subscriber);
 
         let parts = [
             ("args", Part::args::<C>()),
@@ -107,6 +110,7 @@ impl Release {
         });
         let parts = parts.into_iter().chain(state);
         let parts = parts.chain(event.0.map(|part| ("event", part)));
+        let parts = parts.chain(subscriber.0.map(|part| ("subscriber", part)));
         self.with_parts(C::KIND, parts.map(|(name, part)| (format!("{}/{name}", C::KIND), part)))
     }
 
@@ -132,7 +136,7 @@ impl Release {
     /// Confirms that this release knows a new variant, field or activity, but never writes it. The place of a message
     /// or query includes the reply of the same name. This excuses no change of a type or version.
     pub fn unused(self, place: &str) -> Self {
-        self.waive("unused", &[Fault::New, Fault::Erased], place)
+        self.waive("unused", &[Fault::New, Fault::Erased, Fault::Ignored], place)
     }
 
     /// Accepts that the last release cannot read a place: its nodes refuse such values during the deployment, and there
@@ -165,6 +169,9 @@ pub trait ReleaseParts {
 
     /// Adds a problem that keeps the release from being described.
     fn mistake(self, place: &str, text: String) -> Self;
+
+    /// Confirms that the last release may ignore a new field of a stored value.
+    fn ignorable(self, place: &str) -> Self;
 }
 
 impl ReleaseParts for Release {
@@ -192,6 +199,10 @@ impl ReleaseParts for Release {
     fn mistake(mut self, place: &str, text: String) -> Self {
         self.mistakes.push(Problem::new(place, text));
         self
+    }
+
+    fn ignorable(self, place: &str) -> Self {
+        self.waive("ignorable", &[Fault::Ignored], place)
     }
 }
 

@@ -166,7 +166,7 @@ impl MovedType for MovedPart {
     }
 }
 
-/// Gets the part of a kind's events.
+/// Gets the part of a kind's events, or of its subscribers.
 #[derive(Debug, Default)]
 pub struct EventPart(pub Option<Part>);
 

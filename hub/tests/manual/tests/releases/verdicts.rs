@@ -277,3 +277,19 @@ fn the_name_of_an_ordinary_kind_may_have_a_slash() {
     let last = described(&Release::new().child::<Chess>());
     assert_rejected(&last, &Release::new(), "games/chess: this release lacks this kind");
 }
+
+game!(named_viewers {} {
+    type Event = u32;
+    type Subscriber = String;
+});
+game!(numbered_viewers {} {
+    type Event = u32;
+    type Subscriber = u64;
+});
+
+#[test]
+fn the_type_of_the_subscribers_must_stay_readable() {
+    let last = described(&named_viewers::release());
+    assert_eq!(named_viewers::release().check(&last), Ok(()));
+    assert_rejected(&last, &numbered_viewers::release(), "game/subscriber: the last release writes");
+}
