@@ -14,7 +14,7 @@ use crate::membership::view::ChildSummary;
 use crate::registry::{Dot, ME, Row};
 use crate::spec::ChildSpec;
 use crate::step::Step;
-use crate::wire::protocol::{Batch, HubMessage, Known, Mark, Message, RowState, Snapshot, Standing};
+use crate::wire::protocol::{Batch, HubMessage, Known, Message, RowState, Snapshot, Standing};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const MAJORITY: (&str, &str) = ("partition", "majority:3");

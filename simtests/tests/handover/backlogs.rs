@@ -48,7 +48,7 @@ fn any_nodes_leave_or_join_without_a_loss() {
             }
             for event in stayers.iter().flat_map(|node| c.hooks(node)) {
                 if let HookEvent::PostNodeLeave { node, .. } = event {
-                    assert!(leavers.contains(&node.as_str()), "{node} was dropped when {leavers:?} left");
+                    assert!(leavers.contains(&node.node.as_str()), "{node} was dropped when {leavers:?} left");
                 }
             }
         }

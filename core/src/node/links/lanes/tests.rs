@@ -53,7 +53,7 @@ impl Link {
     fn take(&mut self) -> Vec<Packet> {
         let mut messages = Vec::new();
         self.lanes.take(self.now, ROOM, &mut messages);
-        self.now = self.now + self.pace;
+        self.now += self.pace;
         messages
     }
 
