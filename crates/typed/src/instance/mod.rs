@@ -71,7 +71,6 @@ mod spans;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timers;
-mod unreceived;
 mod watches;
 
 use std::any::Any;
@@ -638,7 +637,7 @@ async fn handle_message<C: Child>(
             let is_deferred = ctx.deferred_replies().is_some_and(|deferred| deferred.bind(&mut caller));
             if !is_deferred && let Some(reply) = reply {
                 if C::__is_error(&reply) && caller.as_ref().is_none_or(|it| it.has_gone(ctx.hub(), deadline)) {
-                    unreceived::report_reply::<C>(ctx.hub(), ctx.id(), &reply);
+                    ctx.hub().report_unreceived_reply::<C>(ctx.id(), &reply);
                 }
                 if let Some(caller) = caller {
                     caller.reply(ctx.hub(), ctx.sequence(), Ok(reply));

@@ -16,7 +16,6 @@ use crate::child::{Child, Reason, truncated};
 use crate::instance::direct::message::{AnyCall, Call};
 use crate::instance::direct::remote::SharedShortcut;
 use crate::instance::presence::{NO_DEADLINE, Presence};
-use crate::instance::unreceived;
 use crate::shared::Hub;
 
 /// A reply, or why there is none.
@@ -190,8 +189,8 @@ impl Origin {
         }
 
         match outcome {
-            Ok(reply) => unreceived::report_reply::<C>(&self.hub, &self.spec.id, reply),
-            Err(error) => unreceived::report(&self.hub, C::KIND, &self.spec.id, None, error),
+            Ok(reply) => self.hub.report_unreceived_reply::<C>(&self.spec.id, reply),
+            Err(error) => self.hub.report_unreceived(C::KIND, &self.spec.id, None, error),
         }
     }
 }

@@ -16,6 +16,7 @@ pub mod saved;
 mod self_wait;
 pub(crate) mod services;
 pub(crate) mod strategy_guard;
+mod unreceived;
 pub(crate) mod view;
 
 pub use hub::{Hub, OnBlocked};
