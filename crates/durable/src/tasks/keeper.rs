@@ -154,20 +154,23 @@ async fn keep_shards(node: DurableLayer) {
     vetting::try_sample(&node).await;
 
     let mut has_relay = false;
-    let mut must_defer = false;
+    let mut must_defer = None;
     while hub.is_alive() {
         // Before the node is ready, so that its program can send at once.
         has_relay = has_relay || start_relay(&node).await;
         follow_move(&node).await;
-        must_defer = vetting::must_defer(&node).await.unwrap_or(must_defer);
+        must_defer = vetting::must_defer(&node).await.or(must_defer);
         let Survey { missing, refusal, .. } = survey(&node);
 
         // A node on the former store stays ready while the others restart on the new one, and declares nothing.
         let has_moved = node.state.condition.maintenance() == Some(Maintenance::Moved);
         let refusal = refusal.filter(|_| !has_moved);
-        let obstacle = match refusal {
-            Some(_) => Some(NotReady::OtherStore),
-            None => must_defer.then_some(NotReady::UndecodableStates),
+        let obstacle = match must_defer {
+            _ if refusal.is_some() => Some(NotReady::OtherStore),
+            Some(true) => Some(NotReady::UndecodableStates),
+            Some(false) => None,
+            // The node refuses a child of its sample, and awaits the members' first answers.
+            None => Some(NotReady::TryingStates),
         };
         node.layer.hold_readiness(obstacle);
 

@@ -203,7 +203,8 @@ fn report(node: &DurableLayer, child: &Address, member: &NodeId) {
 async fn ask(node: &DurableLayer, member: &NodeId, question: Bytes) -> Opinion {
     match node.layer.call_node(member, SERVICE, question, TIMEOUT).await {
         Ok(reply) => decode(&reply).unwrap_or(Opinion::Unavailable),
-        Err(CallError::Refused(CallRefusal::Timeout(_))) => Opinion::Unknown,
-        Err(_) => Opinion::Unavailable,
+        Err(CallError::Refused(CallRefusal::Failed(..))) => Opinion::Unavailable,
+        // A member may not know this node yet. One that stays silent is dropped from the hub.
+        Err(_) => Opinion::Unknown,
     }
 }
