@@ -7,7 +7,6 @@ mod document;
 mod socket;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use axum::Router;
