@@ -17,7 +17,7 @@ use crate::document::{Document, DocumentCalls, MAX_LINE_BYTES};
 /// How long a stopping node waits for its browsers to finish their answers and to leave.
 pub(crate) const GRACE: Duration = Duration::from_secs(10);
 /// How long a browser may take to confirm a close.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -42,7 +42,8 @@ enum Notice {
 pub(crate) async fn serve(node: &NodeHandle, hub: &Hub, name: ChildId, user: String, mut socket: WebSocket) {
     let last_moment = async {
         node.stop_signal().await;
-        sleep(GRACE - CLOSE_TIMEOUT).await;
+        // Even an unconfirmed close must end well within the grace.
+        sleep(GRACE - 2 * CLOSE_TIMEOUT).await;
     };
     let frame = tokio::select! {
         ended = talk(hub, name, user, &mut socket, node.stop_signal()) => ended.unwrap_or_else(|error| {
