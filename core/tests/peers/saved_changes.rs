@@ -231,7 +231,7 @@ fn a_crash_may_lose_any_sectors_of_the_last_change() {
         for lost in 1..8 {
             let mut file = saved.file.clone();
             for (at, byte) in file.iter_mut().enumerate().skip(begin) {
-                if lost >> (at / SECTOR - begin / SECTOR) & 1 == 1 {
+                if (lost >> (at / SECTOR - begin / SECTOR)) & 1 == 1 {
                     *byte = 0;
                 }
             }
