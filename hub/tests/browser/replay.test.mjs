@@ -78,13 +78,11 @@ test('a move onto the node is found under its exact id, without the questions of
   const id = `Order(7)-${'x'.repeat(120)}`;
   const [n1] = await startCluster(t, 1);
   await n1.start([id]);
-  await n1.ask('/hubs/demo/pause', {});
   const n2 = await startNode('n2', ['--record', moves, '--join', n1.listen]);
   t.after(n2.kill);
   await until('n2 is ready', () => n2.ask('/ready'));
-  await until('the child has moved', () => n1.ask(`/hubs/demo/children/${id}/migrate`, { to: 'n2' }));
-  for (let count = 0; count < 30; count++) await n2.ask(`/hubs/demo/children/${id}/explain`);
   await n1.leave();
+  for (let count = 0; count < 30; count++) await n2.ask(`/hubs/demo/children/${id}/explain`);
   await n2.leave();
   execFileSync(built('process-hub'), ['replay', moves, '--html', html]);
   const page = await open(t, pathToFileURL(html).href, pathToFileURL(html).href);
