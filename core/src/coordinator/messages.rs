@@ -48,9 +48,13 @@ impl Hub {
         }
     }
 
+    pub(crate) fn awaits_marks(&self) -> bool {
+        !self.site.view.is_complete()
+    }
+
     /// Keeps waiting for a member's mark, if the mark may be queued behind a message that the member has sent.
     pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId, message: &Message) {
-        if self.site.view.is_complete() {
+        if !self.awaits_marks() {
             return;
         }
 

@@ -254,12 +254,24 @@ impl Node {
         }
     }
 
+    /// Such a message changes no hub.
+    fn is_misdelivered(&self, message: &Message) -> bool {
+        match message {
+            Message::Hub { hub, .. } => !self.hubs.contains_key(hub),
+            Message::Relay { to, .. } => to.node == self.member().node,
+            Message::Relayed { origin, .. } => origin == self.member(),
+            _ => false,
+        }
+    }
+
     fn message(&mut self, from: Member, message: Message, effects: &mut Effects) {
         self.detector.frame_received(self.now, &from, &message);
 
         // All hubs share the link, so one hub's traffic can delay another's mark.
-        for hub in self.hubs.values_mut() {
-            hub.note_link_progress(self.now, &from.node, &message);
+        if self.hubs.values().any(Hub::awaits_marks) && !self.is_misdelivered(&message) {
+            for hub in self.hubs.values_mut() {
+                hub.note_link_progress(self.now, &from.node, &message);
+            }
         }
 
         match message {

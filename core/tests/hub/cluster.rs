@@ -368,6 +368,7 @@ fn joiner_tokens_exceed_those_of_stopped_copies() {
 fn congested_member_delays_others_only_briefly() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     let slow = world.member("n3").unwrap();
+    world.held_links.insert((node("n1"), node("n3")));
     world.input("n1", HubInput::Congested(slow.clone()));
     let large = |at: usize| ChildSpec { args: vec![0; 60_000].into(), ..spec(format!("large{at}")) };
     let ask = |children: Vec<ChildSpec>| Request::Start { hub: hub_id(), children, options: StartOptions::default() };
@@ -383,6 +384,8 @@ fn congested_member_delays_others_only_briefly() {
     assert!(after >= before + 20, "{before} children were known, and {after} are");
 
     // Once its queue has drained, the slow member catches up.
+    world.held_messages.clear();
+    world.release();
     world.input("n1", HubInput::Drained(slow));
     world.run_for(6_000);
     world.assert_converged(after);

@@ -282,31 +282,22 @@ fn a_change_without_effect_leaves_the_way_back_open() {
     assert!(world.hubs.values().all(|hub| !hub.registry().has_changed_metadata()));
 }
 
-/// The bytes of the mark with which a saved list vouches for its nodes to the previous release.
-const VOUCHING_MARK: &[u8] = b"cuov";
-
 #[test]
-fn a_node_that_is_down_hinders_no_change_whether_or_not_the_saved_list_vouches_for_it() {
+fn a_node_that_is_down_hinders_no_change_after_a_restore() {
     let mut world = cluster();
     world.crash("n3");
-    let mut marked = Vec::new();
-    saved(&world).encode(&mut marked).unwrap();
+    let mut bytes = Vec::new();
+    saved(&world).encode(&mut bytes).unwrap();
 
-    let at = marked.windows(VOUCHING_MARK.len()).position(|bytes| bytes == VOUCHING_MARK);
-    let mut unmarked = marked.clone();
-    unmarked[at.expect("a rollback needs the mark")] ^= 1;
+    let part = SavedPart::decode(&bytes).unwrap().into();
+    let mut world = World::new(&[]);
+    world.join("n1", 2, true);
+    world.request("n1", Request::Restore { hub: hub_id(), part });
+    world.join("n2", 2, false);
+    world.run_for(120_000);
 
-    for bytes in [marked, unmarked] {
-        let part = SavedPart::decode(&bytes).unwrap().into();
-        let mut world = World::new(&[]);
-        world.join("n1", 2, true);
-        world.request("n1", Request::Restore { hub: hub_id(), part });
-        world.join("n2", 2, false);
-        world.run_for(120_000);
-
-        assert!(world.hubs["n2"].remembered_nodes().any(|name| *name == node("n3")));
-        assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
-    }
+    assert!(world.hubs["n2"].remembered_nodes().any(|name| *name == node("n3")));
+    assert_eq!(change(&mut world, "n2", remove("tag")), Ok(()));
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Lets a leave wait until all messages to and from this node have arrived.
 //!
 //! The acknowledgements of the stream cannot show that, since they overtake the mail. An inquiry and its report each
-//! stay behind all earlier messages. So a leaver inquires about a number that it has never sent, in two rounds. The
-//! first reports follow the members' last messages to its instances. The second reports show that the leaver's own
-//! replies and casts have arrived, also those that the first round has caused.
+//! stay behind all earlier messages. So a leaver inquires about a number that it has never sent. The reports follow the
+//! members' last messages to its instances, and show that the leaver's own earlier messages have arrived. If mail has
+//! come or gone during that round, a second round shows that the resulting replies and casts have arrived too.
 
 use alloc::collections::BTreeSet;
 
@@ -14,13 +14,15 @@ use crate::id::Member;
 use crate::membership::peers::Topology;
 use crate::step::Step;
 use crate::time::Time;
-use crate::wire::protocol::CallReport;
+use crate::wire::protocol::HubMessage;
 
 /// One round of a goodbye.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Goodbye {
-    is_last_round: bool,
+    is_second_round: bool,
     number: u64,
+    /// Whether a message that this node may have answered has arrived during the round.
+    has_had_mail: bool,
     answered: BTreeSet<Member>,
     /// When to ask the other members again; `None` while no answer is awaited.
     pub(super) repeat_at: Option<Time>,
@@ -36,10 +38,22 @@ impl Goodbye {
         self.awaited(topology).next().is_none()
     }
 
-    pub(super) fn report_arrived(&mut self, from: &Member, report: &CallReport) {
-        // A member that has forgotten its first answer no longer knows the number.
-        if report.missed.contains(&self.number) || report.unknown.contains(&self.number) {
-            self.answered.insert(from.clone());
+    /// `last_number` is that of this node's last message.
+    fn is_last_round(&self, last_number: u64) -> bool {
+        self.is_second_round || (!self.has_had_mail && self.number == last_number)
+    }
+
+    pub(super) fn message_arrived(&mut self, from: &Member, body: &HubMessage) {
+        match body {
+            HubMessage::CallReport(report) => {
+                // A member that has forgotten its first answer no longer knows the number.
+                if report.missed.contains(&self.number) || report.unknown.contains(&self.number) {
+                    self.answered.insert(from.clone());
+                }
+            }
+            // An inquiry that asks for a reply again causes one.
+            HubMessage::CallInquiry(inquiry) if !inquiry.repeat => {}
+            _ => self.has_had_mail = true,
         }
     }
 }
@@ -52,7 +66,7 @@ impl Calls {
     pub(crate) fn has_finished_goodbye(&self, topology: &Topology) -> bool {
         self.goodbye
             .as_ref()
-            .is_some_and(|round| round.is_last_round && round.is_answered(topology))
+            .is_some_and(|round| round.is_last_round(self.next_number) && round.is_answered(topology))
     }
 
     /// Begins the next round if it is due. This leaving node must have nothing else left to send.
@@ -63,7 +77,7 @@ impl Calls {
         if self
             .goodbye
             .as_ref()
-            .is_some_and(|round| !round.is_last_round && round.is_answered(topology))
+            .is_some_and(|round| !round.is_last_round(self.next_number) && round.is_answered(topology))
         {
             self.begin_round(true);
         }
@@ -81,9 +95,15 @@ impl Calls {
         }
     }
 
-    fn begin_round(&mut self, is_last_round: bool) {
+    fn begin_round(&mut self, is_second_round: bool) {
         let number = self.fresh_number();
-        self.goodbye = Some(Goodbye { is_last_round, number, answered: BTreeSet::new(), repeat_at: None });
+        self.goodbye = Some(Goodbye {
+            is_second_round,
+            number,
+            has_had_mail: false,
+            answered: BTreeSet::new(),
+            repeat_at: None,
+        });
     }
 
     fn send_goodbye(&mut self, step: &mut Step<'_>, topology: &Topology) {

@@ -54,6 +54,10 @@ impl Calls {
 
     /// Handles a member's call, reply, inquiry, report or mail. Ignores any other message.
     pub(crate) fn receive(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, body: HubMessage) {
+        if let Some(round) = &mut self.goodbye {
+            round.message_arrived(from, &body);
+        }
+
         match body {
             HubMessage::CallReply { number, reply } => {
                 if let Some(renumbered) = self.reply_arrived(step, from, number, reply) {
@@ -120,10 +124,6 @@ impl Calls {
 
     /// Handles a member's answer to an inquiry. Only the calls that still await that member's reply count.
     fn report_arrived(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, from: &Member, report: CallReport) {
-        if let Some(round) = &mut self.goodbye {
-            round.report_arrived(from, &report);
-        }
-
         let CallReport { missed, answered, unknown } = report;
         for number in missed {
             if self.is_with(from, number)

@@ -303,7 +303,8 @@ impl Draw<'_> {
     }
 
     fn hello(&mut self, config: &HubConfig) -> Hello {
-        let honest = self.byte() > 15;
+        let dice = self.byte();
+        let honest = dice > 15;
         Hello {
             config: if honest { config.digest() } else { self.number() },
             terms: WireTerms {
@@ -312,7 +313,7 @@ impl Draw<'_> {
                 } else {
                     self.some(|_| ("a".into(), "b".into()))
                 },
-                protocol: self.one(&[PROTOCOL, PROTOCOL, PROTOCOL - 1, 0]),
+                protocol: [PROTOCOL, PROTOCOL, PROTOCOL - 1, 0][usize::from(dice % 4)],
                 ..WireTerms::default()
             },
             phase: self.phase(),
