@@ -69,7 +69,7 @@ fn a_batch_with_something_wrong_starts_nothing() {
         with(json!({"id": "x", "kind": "counter", "args": "ten"})),
         400,
         "bad_args",
-        &["child `x`: args: ", "counter", "ten", "\"child\":\"x\""],
+        &["child `x`: args: ", "counter", "expected i64", "\"child\":\"x\""],
     );
 
     refused(&node, with(json!({"id": "x", "kind": "echo", "args": {"a": 1}})), 400, "bad_args", &["echo"]);
@@ -235,7 +235,7 @@ fn a_malformed_manifest_starts_neither_node_nor_child() {
     }
 
     // Only a node knows the registered kinds, so the client cannot detect these errors by itself.
-    for (bad, words) in [("kind = \"zebra\"", "`zebra`"), ("kind = \"counter\"\nargs = \"ten\"", "ten")] {
+    for (bad, words) in [("kind = \"zebra\"", "`zebra`"), ("kind = \"counter\"\nargs = \"ten\"", "expected i64")] {
         std::fs::write(&path, format!("{good}[[child]]\nid = \"x\"\n{bad}\n")).unwrap();
         let words = ["line 6", "`x`", "counter", words];
         fails(&["start", "--file", file, "--admin", &running.admin], 1, &words);

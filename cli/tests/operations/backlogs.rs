@@ -16,9 +16,12 @@ const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 const SENDER: usize = 1;
 const RECEIVER: usize = 2;
 const JOINER: usize = 4;
-const COUNTERS: usize = 40;
-const CALLERS: usize = 60;
-const CALL_BYTES: usize = 100_000;
+const ASIDE: [&str; 2] = ["--label", "aside"];
+const COUNTERS: usize = 30;
+const TIMED: usize = 4;
+/// The admin API admits 32 connections from one address.
+const CALLERS: usize = 24;
+const CALL_BYTES: usize = 250_000;
 
 /// Callers that each send one large call after the other over the slow link.
 #[derive(Default)]
@@ -33,7 +36,7 @@ impl Backlog {
         while !self.has_ended.load(Ordering::Relaxed) {
             match http::ask("POST", url, &message).0 {
                 200 => drop(self.answered.fetch_add(1, Ordering::Relaxed)),
-                _ => thread::sleep(Duration::from_millis(100)),
+                _ => thread::sleep(Duration::from_secs(1)),
             }
         }
     }
@@ -62,9 +65,13 @@ impl Cluster<Namespaces> {
         format!("{}{CHILDREN}/echo/call?timeout_ms={TIMEOUT_MS}", node.admin)
     }
 
+    /// Starts children that belong to neither end of the slow link, and returns how long that takes.
     fn timed_start(&self, prefix: &str) -> Duration {
+        let spec = |number| json!({ "id": format!("{prefix}{number}"), "kind": "counter", "requires": ["aside"] });
+        let request = json!({ "children": Vec::from_iter((0..TIMED).map(spec)), "timeout_ms": TIMEOUT_MS });
+
         let began = Instant::now();
-        start_counters(&self.nodes[0], prefix, COUNTERS);
+        assert_eq!(self.nodes[0].post(CHILDREN, &request).1["status"], "ok");
         began.elapsed()
     }
 
@@ -87,7 +94,8 @@ fn change_members(leavers: &[usize], joins: bool) {
     network.callers().within(|| {
         let mut cluster = Cluster::new(network, &NAMES, &["--leave-delay", "0"]);
         for at in 0..JOINER {
-            cluster.start(at, &[]);
+            let is_end = [SENDER, RECEIVER].contains(&at);
+            cluster.start(at, if is_end { &[] } else { &ASIDE });
         }
         meet(&cluster.all());
         start_counters(&cluster.nodes[0], "c", COUNTERS);
@@ -104,19 +112,19 @@ fn change_members(leavers: &[usize], joins: bool) {
             for _ in 0..CALLERS {
                 scope.spawn(|| backlog.call_until_ended(&url));
             }
-            until("the backlog stands", || when(backlog.answered.load(Ordering::Relaxed) >= 5, ()));
+            until("the backlog stands", || when(backlog.answered.load(Ordering::Relaxed) >= 2, ()));
 
             let busy_start = cluster.timed_start("busy");
             let answered = backlog.answered.load(Ordering::Relaxed);
             println!("a start took {idle_start:?} without the backlog, and {busy_start:?} with it");
-            assert!(answered < CALLERS, "the start has waited behind the backlog");
+            assert!(answered < CALLERS / 2, "the start has waited behind the backlog");
 
-            let before = agreed(&cluster.all(), 3 * COUNTERS + 1);
+            let before = agreed(&cluster.all(), COUNTERS + 2 * TIMED + 1);
             for at in leavers {
                 cluster.signal(*at, Signal::TERM);
             }
             if joins {
-                cluster.start(JOINER, &[]);
+                cluster.start(JOINER, &ASIDE);
             }
             for at in leavers {
                 let (has_succeeded, log) = cluster.reap(*at);
