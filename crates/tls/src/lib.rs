@@ -41,7 +41,7 @@ pub fn client_provider(needs_tls: bool) -> Result<Arc<CryptoProvider>, &'static 
 /// Prepares a private key for signing.
 ///
 /// # Errors
-/// The cause and its remedy. The provider's own error says neither.
+/// The cause and its remedy. The provider's own error names neither.
 pub fn signing_key(
     provider: &CryptoProvider,
     key: PrivateKeyDer<'static>,
