@@ -105,7 +105,6 @@ async fn run(flags: &[&str]) -> u64 {
     let value = |flag: &str| flags.windows(2).find(|pair| pair[0] == flag).unwrap()[1];
     let mut terminate = signal(SignalKind::terminate()).unwrap();
     let node = Node::builder(value("--name")).listen(value("--listen")).join([value("--join")]);
-    let node = node.cookie(std::fs::read(value("--cookie-file")).unwrap());
     let node = node.data_dir(value("--data-dir")).start().await.unwrap();
     let migration = Migration::cold_swap().with_handover();
     let hub = node.hub(HubConfig { migration, ..HubConfig::new("demo".parse().unwrap()) });
