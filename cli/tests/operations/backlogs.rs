@@ -90,6 +90,11 @@ impl Cluster<Namespaces> {
 
 /// Lets `leavers` leave together under the backlog. With `joins`, another node joins at the same time.
 fn change_members(leavers: &[usize], joins: bool) {
+    change_members_behind("128k", 2, leavers, joins);
+}
+
+/// The network buffers up to `buffer`, and the members change once `answers` large calls have been answered.
+fn change_members_behind(buffer: &str, answers: usize, leavers: &[usize], joins: bool) {
     let Some(network) = Namespaces::or_skipped(&NAMES) else { return };
     network.callers().within(|| {
         let mut cluster = Cluster::new(network, &NAMES, &["--leave-delay", "0"]);
@@ -102,7 +107,7 @@ fn change_members(leavers: &[usize], joins: bool) {
         cluster.counts(COUNTERS, 0);
         let url = cluster.start_echo();
 
-        cluster.site.throttle(NAMES[SENDER], NAMES[RECEIVER], "2mbit");
+        cluster.site.throttle(NAMES[SENDER], NAMES[RECEIVER], "2mbit", buffer);
         let idle_start = cluster.timed_start("idle");
 
         let backlog = Backlog::default();
@@ -112,12 +117,12 @@ fn change_members(leavers: &[usize], joins: bool) {
             for _ in 0..CALLERS {
                 scope.spawn(|| backlog.call_until_ended(&url));
             }
-            until("the backlog stands", || when(backlog.answered.load(Ordering::Relaxed) >= 2, ()));
+            until("the backlog stands", || when(backlog.answered.load(Ordering::Relaxed) >= answers, ()));
 
             let busy_start = cluster.timed_start("busy");
             let answered = backlog.answered.load(Ordering::Relaxed);
             println!("a start took {idle_start:?} without the backlog, and {busy_start:?} with it");
-            assert!(answered < CALLERS / 2, "the start has waited behind the backlog");
+            assert!(answered < answers + CALLERS / 2, "the start has waited behind the backlog");
 
             let before = agreed(&cluster.all(), COUNTERS + 2 * TIMED + 1);
             for at in leavers {
@@ -148,6 +153,12 @@ fn two_bystanders_leave_while_a_node_joins() {
 #[test]
 fn a_node_joins() {
     change_members(&[], true);
+}
+
+/// No lane overtakes the bytes in that buffer, which delay a mark for longer than `barrier_timeout`.
+#[test]
+fn a_node_joins_while_the_network_buffers_eight_seconds() {
+    change_members_behind("2m", 12, &[], true);
 }
 
 #[test]

@@ -1,18 +1,14 @@
 //! The messages of other members: who may send each, and the method or part that handles it.
 
 use crate::coordinator::Hub;
-use crate::driver::{CallKey, Effect, Lane};
+use crate::driver::{CallKey, Effect};
 use crate::id::{Member, NodeId};
 use crate::membership::peers::peer::Peer;
 use crate::migration::Header;
 use crate::step::{Delivery, Step};
 use crate::sync::compare::{Listing, answer_pull};
 use crate::time::Time;
-use crate::wire::protocol::{HubMessage, Message};
-use crate::wire::v10::backlog::delays_marks;
-
-/// A message of the hub's lane that has this many bytes counts as its sender's progress towards a mark.
-const LARGE_MESSAGE_BYTES: usize = 16 << 10;
+use crate::wire::protocol::HubMessage;
 
 impl Hub {
     /// Checks the sender of a message, and routes the message.
@@ -53,14 +49,8 @@ impl Hub {
     }
 
     /// Keeps waiting for a member's mark, if the mark may be queued behind a message that the member has sent.
-    pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId, message: &Message) {
-        if !self.awaits_marks() {
-            return;
-        }
-
-        // This hub's batches count anyway. The size stands for listings, and for the streams of other hubs.
-        let is_large = message.lane() == Lane::Hub && message.weight() >= LARGE_MESSAGE_BYTES;
-        if (is_large || delays_marks(self.site.protocol_with(from), message.lane()))
+    pub(crate) fn note_link_progress(&mut self, now: Time, from: &NodeId) {
+        if self.awaits_marks()
             && let Some(peer) = self.site.membership.peers_mut().get_mut(from)
         {
             peer.channel.note_barrier_progress(now);

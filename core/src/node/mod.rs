@@ -32,6 +32,7 @@ use crate::membership::disk::Disk;
 use crate::membership::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::membership::peers::forget;
 use crate::membership::swim::{Fact, FailureDetector, Route};
+use crate::membership::view::delays_marks;
 use crate::metadata::MetadataError;
 use crate::monitor::MonitorError;
 use crate::node::overdue::{EffectTracker, Overdue, OverdueStop};
@@ -268,9 +269,9 @@ impl Node {
         self.detector.frame_received(self.now, &from, &message);
 
         // All hubs share the link, so one hub's traffic can delay another's mark.
-        if self.hubs.values().any(Hub::awaits_marks) && !self.is_misdelivered(&message) {
+        if self.hubs.values().any(Hub::awaits_marks) && delays_marks(&message) && !self.is_misdelivered(&message) {
             for hub in self.hubs.values_mut() {
-                hub.note_link_progress(self.now, &from.node, &message);
+                hub.note_link_progress(self.now, &from.node);
             }
         }
 

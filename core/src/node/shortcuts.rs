@@ -38,6 +38,13 @@ impl Node {
             self.detector.expect_frame(now, shortcut.peer());
         }
 
+        let has_received = shortcut.take_has_received();
+        for hub in self.hubs.values_mut() {
+            if has_received {
+                hub.note_link_progress(now, &shortcut.peer().node);
+            }
+        }
+
         if let Some(hub) = self.hubs.get_mut(shortcut.hub()) {
             hub.recall_shortcut(now, shortcut, request);
         }

@@ -43,7 +43,7 @@ pub(crate) fn of_first_byte(byte: u8) -> Option<u16> {
 pub fn versions_up_to(max_protocol: u16) -> Result<RangeInclusive<u16>, ConfigError> {
     if !VERSIONS.contains(&max_protocol) {
         let spoken = describe(&VERSIONS);
-        let problem = format!("this release speaks protocol {spoken}: give no other, or remove the setting");
+        let problem = format!("this release speaks protocol {spoken}: give one of those, or remove the setting");
         return Err(ConfigError::new("max_protocol", max_protocol, &problem));
     }
     Ok(OLDEST..=max_protocol)

@@ -195,16 +195,17 @@ impl Namespaces {
         thread::sleep(span);
     }
 
-    /// Limits the link between two nodes to `rate`, such as `2mbit`, in both directions. Their other links stay fast.
+    /// Limits the link between two nodes to `rate`, such as `2mbit`, in both directions. The network buffers up to
+    /// `buffer`, such as `128k`. Their other links stay fast.
     #[allow(dead_code, reason = "only the slower test programs use it")]
-    pub(crate) fn throttle(&self, left: &str, right: &str, rate: &str) {
+    pub(crate) fn throttle(&self, left: &str, right: &str, rate: &str, buffer: &str) {
         for (from, to) in [(left, right), (right, left)] {
             let cable = cable(to, "nodes");
             let source = host(0, self.at(from));
             let lines = format!(
                 "qdisc add dev {cable} root handle 1: htb\n\
                  class add dev {cable} parent 1: classid 1:1 htb rate {rate}\n\
-                 qdisc add dev {cable} parent 1:1 bfifo limit 128k\n\
+                 qdisc add dev {cable} parent 1:1 bfifo limit {buffer}\n\
                  filter add dev {cable} parent 1: protocol ip u32 match ip src {source}/32 flowid 1:1\n"
             );
             self.middle.within(|| run("tc", &["-batch", "-"], &lines)).unwrap();

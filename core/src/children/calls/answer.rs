@@ -76,9 +76,10 @@ impl Calls {
         }
     }
 
-    /// Times out up to `most` calls whose deadline is not after `now`.
+    /// Times out up to `most` calls whose deadline is not after `now`, and sends the receipts that are due.
     pub(crate) fn expire(&mut self, step: &mut Step<'_>, routes: &Routes<'_>, now: Time, most: usize) {
         self.is_in_leave_grace &= Some(now) < self.leave_grace_end;
+        self.receipts.send_due(step);
 
         for _ in 0..most {
             let Some(&(_, number)) = self.deadlines.first().filter(|(at, _)| *at <= now) else { break };

@@ -12,6 +12,7 @@ use super::bundles::Bundle;
 use super::call::Call;
 use super::deliver::Delivery;
 use super::parcels::unpack;
+use super::receipts::weight_of;
 use super::{Calls, Routes};
 use crate::driver::{CallKey, Queued, Request};
 use crate::id::{Member, RequestId};
@@ -107,8 +108,8 @@ impl Calls {
             return self.deliver_to_service(step, routes.site, call.id.clone(), call.queued(step.now, from));
         }
 
-        if !call.terms.is_answered() && self.receipts.is_due(step.now, from, routes.site.protocol_with(&from.node)) {
-            step.send(from, HubMessage::CallReport(CallReport::default()));
+        if !call.terms.is_answered() {
+            self.receipts.casts_arrived(step.now, from, weight_of(&call.payload));
         }
 
         let key = Key::new(&call.id);

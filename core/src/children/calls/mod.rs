@@ -23,6 +23,7 @@
 //! | `open`, `dropped` | the table of open calls, and the count of dropped messages |
 //! | `keeper` | the node that confirms casts while no instance serves |
 //! | `call`, `copies` | one open call, and the copies that can take it |
+//! | `receipts` | shows a member that its plain casts arrive |
 //! | `backlogs`, `backlog`, `detour`, `queue` | the messages that cannot enter a mailbox yet |
 //! | `callers` | drops duplicates, and keeps recent replies |
 //!
@@ -52,6 +53,7 @@ mod mailbox;
 mod open;
 mod parcels;
 mod queue;
+mod receipts;
 mod send;
 mod services;
 pub mod shortcut;
@@ -69,7 +71,6 @@ use crate::registry::Key;
 use crate::site::Site;
 use crate::time::Time;
 use crate::util::sabotage::InjectedDefect;
-use crate::wire::v10::backlog::Receipts;
 use backlogs::{Backlogs, MoveDelay};
 use call::Call;
 use callers::Callers;
@@ -79,6 +80,7 @@ use idle::IdleProbes;
 use keeper::PlannedOffers;
 use mail::Mail;
 use open::PlannedInquiry;
+use receipts::Receipts;
 
 /// The state of the hub that decides where a message goes.
 pub(crate) struct Routes<'a> {

@@ -100,8 +100,8 @@ impl Calls {
         self.next_inquiry.map(|inquiry| inquiry.at)
     }
 
-    /// When the next call times out, or a backlog, an offer, a goodbye or a delayed move is due. The end of a leave's
-    /// grace counts while a call is open.
+    /// When the next call times out, or a backlog, an offer, a receipt, a goodbye or a delayed move is due. The end of a
+    /// leave's grace counts while a call is open.
     pub(crate) fn deadline(&self) -> Option<Time> {
         let call = self
             .deadlines
@@ -110,6 +110,7 @@ impl Calls {
         let others = [
             self.backlogs.next_deadline(),
             self.offers.deadline(),
+            self.receipts.deadline(),
             self.goodbye.as_ref().and_then(|round| round.repeat_at),
             self.move_delay.deadline(),
         ];

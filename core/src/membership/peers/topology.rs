@@ -59,11 +59,6 @@ impl Topology {
         self.peers.get(node).and_then(|peer| peer.protocol).unwrap_or(OLDEST)
     }
 
-    /// The highest protocol version that both this node and `node` speak.
-    pub(crate) fn protocol_with(&self, node: &NodeId) -> u16 {
-        self.protocol_of(node).min(self.max_protocol)
-    }
-
     /// The highest protocol version that all members of the view speak.
     pub(crate) fn protocol(&self) -> u16 {
         self.view

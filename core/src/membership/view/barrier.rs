@@ -1,9 +1,9 @@
 //! Drops members that do not mark a view in time (rule V4 in `docs/internals/placement.md`).
 //!
-//! A mark never waits behind users' data. But the hub's own lane can have a backlog too, such as the listing of a large
-//! registry. So at the timeout this node sends a probe through its stream. A member's acknowledgement of the probe
-//! arrives after all its earlier batches: if no mark was among them, the member is late. Until the acknowledgement
-//! arrives, the member stays in the view as long as that lane makes progress.
+//! A mark overtakes users' data in the send queue, but not in the network's buffers. The hub's own lane can have a backlog
+//! too, such as the listing of a large registry. So at the timeout this node sends a probe through its stream. A member's
+//! acknowledgement of the probe arrives after all its earlier batches: if no mark was among them, the member is late.
+//! Until the acknowledgement arrives, the member stays in the view as long as its link makes progress.
 //!
 //! Dropping a member that answers the probe can only settle who belongs to the hub. While all marks agree on that, the
 //! member merely lacks a third member's news. That third member judges their link, and its mark shows the verdict.
@@ -16,6 +16,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::HubConfig;
+use crate::driver::Lane;
 use crate::id::NodeId;
 use crate::membership::peers::Peers;
 use crate::membership::peers::peer::Peer;
@@ -23,7 +24,7 @@ use crate::membership::settings::Settings;
 use crate::membership::view::View;
 use crate::step::outbox::Outbox;
 use crate::time::{Time, earlier};
-use crate::wire::protocol::Phase;
+use crate::wire::protocol::{Message, Phase};
 use crate::wire::v10::backlog::grace_in_leave;
 
 /// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
@@ -44,6 +45,18 @@ const MAX_EXTRA_TIMEOUTS: u32 = 7;
 pub(super) fn hold_stretch(lag: Duration) -> u32 {
     let extra = u32::try_from(lag.as_micros() / LAG_PER_EXTRA_TIMEOUT.as_micros()).unwrap_or(u32::MAX);
     1 + extra.min(2)
+}
+
+/// Whether its sender's mark may lie behind this message, which therefore counts as progress.
+pub(crate) fn delays_marks(message: &Message) -> bool {
+    const LARGE_BYTES: usize = 16 << 10;
+
+    match message.lane() {
+        Lane::Probe => false,
+        // This hub's batches count anyway. The size stands for listings, and for the streams of other hubs.
+        Lane::Hub => message.weight() >= LARGE_BYTES,
+        Lane::State | Lane::Mail => true,
+    }
 }
 
 /// The state of the wait for all members to mark the installed view.

@@ -14,6 +14,7 @@ use core::fmt::Write as _;
 use smallvec::SmallVec;
 
 use self::barrier::Barrier;
+pub(crate) use self::barrier::delays_marks;
 pub(crate) use self::install::eligible_members;
 pub(crate) use self::mark_hold::JoinStage;
 use self::mark_hold::MarkDebouncer;

@@ -15,7 +15,8 @@ pub enum HandshakeError {
     Stranger,
     /// The nodes have no protocol version in common.
     #[error(
-        "the other side speaks protocol versions {} to {}, this node {} to {}: upgrade the older one, by one version at a time",
+        "the other side speaks protocol versions {} to {}, this node {} to {}: upgrade the older one, by one version at a \
+         time, or remove its max_protocol",
         theirs.start(), theirs.end(), ours.start(), ours.end()
     )]
     Version {

@@ -16,7 +16,6 @@ use crate::spec::Role;
 use crate::time::Time;
 use crate::util::sabotage::InjectedDefect;
 use crate::wire::protocol::Phase;
-use crate::wire::v10::backlog::lacks_lanes;
 
 /// How many call numbers a shortcut gets at a time. The unused ones are skipped.
 const NUMBERS_PER_LOAN: u64 = 1 << 16;
@@ -47,9 +46,7 @@ impl Calls {
         // A shortcut would hide a deliberate defect from the check that must find it.
         let is_sound = self.defect == InjectedDefect::default();
         let is_reachable = topology.view.has_member(peer) && topology.can_call(peer);
-        // Without lanes, the core must see each call: it may be the reason for a late mark.
-        let has_lanes = !lacks_lanes(topology.protocol_with(&peer.node));
-        if shortcut.is_closed || !(is_ready && has_room && is_sound && is_reachable && has_lanes) {
+        if shortcut.is_closed || !(is_ready && has_room && is_sound && is_reachable) {
             return false;
         }
 
@@ -84,6 +81,11 @@ impl Calls {
         for ((sequence, number), deadline) in delivered {
             self.delivered
                 .insert((sequence, CallKey { caller: peer.clone(), number }), deadline);
+        }
+
+        let cast_bytes = take(&mut shortcut.cast_bytes);
+        if cast_bytes > 0 && topology.peers.of(peer).is_some() {
+            self.receipts.casts_arrived(now, peer, cast_bytes);
         }
 
         // This node's calls to the peer.

@@ -35,6 +35,7 @@ use bytes::Bytes;
 pub use self::concern::{Concern, Traffic};
 use super::call::{wait_for_room, wire_trace};
 use super::callers::{CallOutcome, CallerHistory};
+use super::receipts::weight_of;
 use crate::config::limits;
 use crate::driver::{Packet, Queued, Reply, SendOptions};
 use crate::id::{Boot, ChildId, HubId, Kind, Member};
@@ -135,6 +136,10 @@ pub struct Shortcut<T> {
     /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number,
     /// with the call's deadline.
     delivered: BTreeMap<(u64, u64), Option<Time>>,
+    /// Whether the shortcut has taken a packet since the last recall.
+    has_received: bool,
+    /// The bytes of the plain casts among those packets.
+    cast_bytes: usize,
 }
 
 impl<T> Shortcut<T> {
@@ -151,7 +156,14 @@ impl<T> Shortcut<T> {
             sent: BTreeMap::new(),
             caller_history: None,
             delivered: BTreeMap::new(),
+            has_received: false,
+            cast_bytes: 0,
         }
+    }
+
+    /// Whether the shortcut has taken a packet since this was last asked.
+    pub(crate) fn take_has_received(&mut self) -> bool {
+        core::mem::take(&mut self.has_received)
     }
 
     /// The hub whose calls the shortcut carries.
@@ -303,6 +315,7 @@ impl<T> Shortcut<T> {
         let room = deliver(Incoming { id, sequence, kind: kind.as_ref(), message, is_half: needs_confirmation })?;
 
         received.record_if_new(number);
+        self.has_received = true;
         if needs_confirmation {
             let room = u32::try_from(room).unwrap_or(u32::MAX);
             let reply = Ok(Bytes::copy_from_slice(&room.to_le_bytes()));
@@ -312,6 +325,8 @@ impl<T> Shortcut<T> {
 
         if terms.is_answered() {
             self.delivered.insert((sequence, number), deadline);
+        } else {
+            self.cast_bytes = self.cast_bytes.saturating_add(weight_of(&call.payload));
         }
         Some(Taken::Delivered)
     }
@@ -334,6 +349,7 @@ impl<T> Shortcut<T> {
             _ => Taken::Answered(open.remove().caller, Reply::Call(reply.clone())),
         };
 
+        self.has_received = true;
         Some(taken)
     }
 
