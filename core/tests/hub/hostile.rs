@@ -13,7 +13,7 @@ use process_hub_core::{Hub, Node, Time};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-fn hello(config: &HubConfig, phase: Phase) -> Hello {
+pub(super) fn hello(config: &HubConfig, phase: Phase) -> Hello {
     Hello {
         config: config.digest(),
         terms: Default::default(),

@@ -2,6 +2,7 @@
 
 mod any_input;
 mod cluster;
+mod deep_buffers;
 mod fuzzing;
 mod hostile;
 mod invariants;
