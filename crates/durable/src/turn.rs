@@ -256,7 +256,7 @@ impl<D: Durable> Turn<D> {
         }
     }
 
-    /// A deletion would drop the activity before its first attempt, although the caller is told of success.
+    /// A deletion would drop the activity before its first attempt, although the call succeeds.
     fn fail_for_deletion(&mut self, activity: &str) {
         self.failure
             .get_or_insert_with(|| unhandled::<D>(activity, DELETE_LATER).into());

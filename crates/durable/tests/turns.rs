@@ -1,4 +1,4 @@
-//! What a single turn may ask and request.
+//! The questions and requests of a single turn.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};

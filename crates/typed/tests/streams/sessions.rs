@@ -1,4 +1,4 @@
-//! What subscriptions cost between two nodes.
+//! The cost of subscriptions between two nodes.
 
 use std::time::Duration;
 
